@@ -66,15 +66,22 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
     cluster.node(0).wait_ready();
     cluster.quorate(&["queue", "create", "q"]).ok();
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
+    let mut tries = 0;
     for round in 0..3 {
-        let refused = until("a publish that is refused for want of room", s(120), || {
-            let publish = cluster.quorate(&["publish", "q", "--file", &lines, "--timeout", "20s"]);
-            (publish.code != 0).then_some(publish)
-        });
+        // A segment of the log that goes right after a refusal is room again: then it is filled up, too.
+        let [publish, create] =
+            until("a publish and a new queue that are refused for want of room", s(120), || {
+                let publish = cluster.quorate(&["publish", "q", "--file", &lines, "--timeout", "20s"]);
+                tries += 1;
+                let create = || cluster.quorate(&["queue", "create", &format!("new-{tries}")]);
+                (publish.code != 0)
+                    .then(create)
+                    .filter(|create| create.code != 0)
+                    .map(|create| [publish, create])
+            });
         for told in ["NO_SPACE", "n1 has ", " free of a reserve of "] {
-            assert!(refused.stderr.contains(told), "round {round}: {}", refused.stderr);
+            assert!(publish.stderr.contains(told), "round {round}: {}", publish.stderr);
         }
-        let create = cluster.quorate(&["queue", "create", "new"]);
         assert!(create.stderr.contains("NO_SPACE"), "round {round}: {}", create.stderr);
         cluster.quorate(&["queue", "create", "q"]).ok();
         assert!(cluster.stat("q", "length") > 1000, "there was room for something");
