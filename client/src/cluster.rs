@@ -4,6 +4,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 
 use crate::answers::{Act, Members, ReplicaStatus, Survivor, Versions};
+use crate::backup::Backup;
 use crate::calls::Caller;
 use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
@@ -132,6 +133,51 @@ impl Cluster {
         let request = v1::RecoverRequest { name: name.to_owned() };
         let recover = |channel, request| async move { grpc(channel).recover(request).await };
         self.calls.read_anywhere(request, recover).await.map(drop)
+    }
+
+    /// Begins a backup of everything that was acknowledged before the call. It is sent no faster than
+    /// `bytes_per_second`, which is 65,536 at least.
+    ///
+    /// # Errors
+    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while two others are under way.
+    pub async fn backup(&self, bytes_per_second: Option<u64>) -> Result<Backup, Error> {
+        let request = v1::BackupRequest { bytes_per_second: bytes_per_second.unwrap_or(0) };
+        let backup = |channel, request| async move { grpc(channel).backup(request).await };
+        Ok(Backup::new(self.calls.read(request, backup).await?, self.calls.timeout))
+    }
+
+    /// Has a member give the free pages of its state back to the file system. It lets others lead meanwhile.
+    /// Returns how many bytes they were, however long it takes. Dropping the future does not stop it.
+    ///
+    /// # Errors
+    /// Reasons `UNKNOWN_MEMBER`; `MEMBER_UNFIT` if it does not answer, has no room for a copy of its state,
+    /// or is busy with other such work; [`Error::NoLeader`] if no endpoint answers.
+    pub async fn compact(&self, name: &str) -> Result<u64, Error> {
+        let request = v1::CompactRequest { name: name.to_owned(), id: self.calls.router.random().next_u64() };
+        let compact = |channel, request| async move { grpc(channel).compact(request).await };
+        loop {
+            let answer = self.calls.read_anywhere(request.clone(), compact).await?;
+            if answer.done {
+                return Ok(answer.freed_bytes);
+            }
+        }
+    }
+
+    /// Has a member read and check its log and its state, no faster than `bytes_per_second`, which is 65,536
+    /// at least. Returns how many bytes they were, however long it takes. A member that finds damage ends.
+    ///
+    /// # Errors
+    /// As [`compact`](Self::compact).
+    pub async fn scrub(&self, name: &str, bytes_per_second: Option<u64>) -> Result<u64, Error> {
+        let (id, bytes_per_second) = (self.calls.router.random().next_u64(), bytes_per_second.unwrap_or(0));
+        let request = v1::ScrubRequest { name: name.to_owned(), id, bytes_per_second };
+        let scrub = |channel, request| async move { grpc(channel).scrub(request).await };
+        loop {
+            let answer = self.calls.read_anywhere(request.clone(), scrub).await?;
+            if answer.done {
+                return Ok(answer.checked_bytes);
+            }
+        }
     }
 
     /// The administrative acts since a time, in milliseconds since 1970, in their order: the last 100,000 are

@@ -101,6 +101,9 @@ pub enum Error {
     /// The producer or consumer was closed or dropped.
     #[error("the {0} is closed")]
     Closed(&'static str),
+    /// A backup ended before it was complete; what the node did.
+    #[error("the backup was interrupted: the node {0}")]
+    Interrupted(String),
     /// The server broke the protocol, or answered with something that this version does not know.
     #[error("unexpected answer from the server: {0}")]
     Protocol(String),
@@ -110,7 +113,7 @@ impl Error {
     /// Whether the same call may succeed later without a change. False where the outcome is unknown.
     pub fn retryable(&self) -> bool {
         match self {
-            Self::NoLeader { .. } => true,
+            Self::NoLeader { .. } | Self::Interrupted(_) => true,
             Self::Refused(refusal) => refusal.retry,
             Self::Config(_)
             | Self::OutOfTime { .. }
@@ -155,6 +158,7 @@ impl Error {
             }
             Self::Behind { .. } => "correct the refused message, and send it and all behind it again".into(),
             Self::Lost { .. } => "open a new producer, and send again what the queue does not have".into(),
+            Self::Interrupted(_) => "back up again".into(),
             Self::Encode(_) => "correct the value".into(),
             Self::Decode { .. } => {
                 "correct the consumer's type, or park such messages: they come again when their leases have expired"

@@ -59,6 +59,7 @@
 
 mod answers;
 mod backoff;
+mod backup;
 mod calls;
 mod client;
 mod cluster;
@@ -98,6 +99,7 @@ pub use answers::{
     MessageEvent, MessageFailure, MessageState, Obstacle, Peeked, PeekedMessage, ProducerSession, QueueInfo,
     QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
 };
+pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
 pub use cluster::Cluster;
 pub use codec::{Codec, Json, Protobuf, Raw};

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::stream::BoxStream;
 use quorate_machine::Versions;
 use quorate_raft::transport::{Tcp, Transport};
 use quorate_storage::OnFatal;
@@ -10,6 +12,9 @@ use quorate_storage::disk::{DiskRunner, Threads};
 use crate::clock::{Clock, SystemClock};
 use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
+
+/// The bytes of a backup, or in words why there are no more.
+pub type BackupBytes = BoxStream<'static, Result<Bytes, String>>;
 
 /// What a node is made of: everything that is not deterministic.
 #[derive(Clone)]
@@ -26,6 +31,8 @@ pub struct Components {
     pub on_fatal: OnFatal,
     /// Collects the spans of messages that belong to a trace, if anybody does.
     pub traces: Option<Arc<dyn Traces>>,
+    /// Fetches the backup that a new cluster begins with, if this node founds one.
+    pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
     /// What the program reads and writes: [`Versions::OWN`], but where an older or a later one is played.
     pub versions: Versions,
 }
@@ -40,6 +47,7 @@ impl Components {
             disk: Arc::new(Threads),
             on_fatal: quorate_storage::abort_process(),
             traces: None,
+            first_backup: None,
             versions: Versions::OWN,
         }
     }

@@ -36,6 +36,9 @@ pub struct Config {
     pub rejoin: bool,
     /// UID of the pod in which the node runs, if it does.
     pub pod_uid: Option<String>,
+    /// While this node leads, it has a member compacted whose state has more than so many bytes of free
+    /// pages, and more free ones than used ones; 0: never.
+    pub compact_above_bytes: u64,
     /// Times and sizes of replication.
     pub raft: quorate_raft::Settings,
     /// Bounds of the proposer.
@@ -118,6 +121,7 @@ impl Config {
             join: Vec::new(),
             rejoin: false,
             pod_uid: None,
+            compact_above_bytes: 0,
             raft: quorate_raft::Settings::default(),
             proposal: proposal::Limits::default(),
             unanswered_bytes_max: 256 * 1024 * 1024,
@@ -239,6 +243,10 @@ impl Config {
                 "disk-reserve",
                 format!("must be at least {least}: what makes room needs some itself"),
             );
+        }
+        // The longest row has to arrive before its receiver gives up.
+        if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
+            return invalid("snapshot-rate", "must be 1MiB or more, or 0 for no limit".into());
         }
         if self.raft.log_stall_after < LOG_STALL_AFTER_MIN {
             let least = LOG_STALL_AFTER_MIN.as_millis();

@@ -9,7 +9,7 @@ use quorate_proto::peer::v1::AdoptRequest;
 use quorate_raft::peers::Me;
 use quorate_raft::service::{Join, LocalNode, PeerApi};
 use quorate_raft::transport::{Listener, Transport};
-use quorate_raft::{Formation, FormationError, Founding, Gate, Joiner, Place, Refused, Replica, TakenIn};
+use quorate_raft::{Formation, Founding, Gate, Joiner, Place, Replica, TakenIn};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
 use quorate_storage::log::Log;
@@ -34,69 +34,12 @@ use crate::service::{Pace, Service};
 use crate::shards::Shard;
 use crate::shards::delivery::{self, Hub};
 use crate::shards::proposal::{LeaderTime, Proposer};
+use crate::start_error::StartError;
 use crate::tls::Ports;
-use crate::{disk, pod};
+use crate::{disk, offline, pod};
 
 /// The only shard so far; it will hold the catalogue.
 const SHARD: u32 = 0;
-
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// A setting cannot be used.
-    #[error(transparent)]
-    Config(#[from] Invalid),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Storage(#[from] quorate_storage::Error),
-    /// An address cannot be listened on.
-    #[error(
-        "cannot listen on {addr} for {what}: {source}; choose another address, or stop the process that uses it"
-    )]
-    Listen {
-        /// The address.
-        addr: String,
-        /// `clients`, `peers` or `health`.
-        what: &'static str,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// There is neither data nor anybody to ask.
-    #[error(
-        "the data directory is new: name the first members with --bootstrap, or members to join with --join"
-    )]
-    NoCluster,
-    /// The data cannot be used, and was set aside as asked.
-    #[error(
-        "{problem} The data was set aside in {aside}: start the node again, and it joins as a new member"
-    )]
-    SetAside {
-        /// What is wrong with it.
-        problem: String,
-        /// Where it is now.
-        aside: String,
-    },
-    /// The data directory belongs to a node of another name.
-    #[error("the data directory belongs to the node {found:?}, not {name:?}")]
-    OtherName {
-        /// Whose it is.
-        found: String,
-        /// This node.
-        name: String,
-    },
-    /// The cluster did not form.
-    #[error(transparent)]
-    Formation(#[from] FormationError),
-    /// The cluster does not take this node in.
-    #[error(transparent)]
-    Refused(#[from] Refused),
-    /// Replication cannot go on.
-    #[error(transparent)]
-    Raft(#[from] quorate_raft::Error),
-    /// A service cannot be built.
-    #[error("the client API cannot be served: {0}")]
-    Service(String),
-}
 
 /// A running node.
 pub struct Node {
@@ -143,11 +86,7 @@ impl Node {
         config.check()?;
         let ports = Ports::new(&config, parts.transport, parts.clock.now_ms())?;
         let parts = Components { transport: ports.peers.clone(), ..parts };
-        let dir = match DataDir::open(&config.data_dir) {
-            Err(problem) if config.rejoin && problem.is_loss() => return Err(set_aside(&config, &problem)),
-            opened => opened?,
-        };
-        config.check_volume(&parts.disk.volume(dir.path()))?;
+        let dir = open_dir(&config, &parts)?;
         let incarnation = dir.identity().map_or_else(|| parts.random.id(), |identity| identity.incarnation);
         let (adopt, mut adoptions) = mpsc::channel(1);
         let (join, members, inbox) = cluster::channel();
@@ -255,6 +194,16 @@ impl Node {
         }
         self.log.close().await;
     }
+}
+
+fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> {
+    let open = if parts.first_backup.is_some() { DataDir::open_to_restore } else { DataDir::open };
+    let dir = match open(&config.data_dir) {
+        Err(problem) if config.rejoin && problem.is_loss() => return Err(set_aside(config, &problem)),
+        opened => opened?,
+    };
+    config.check_volume(&parts.disk.volume(dir.path()))?;
+    Ok(dir)
 }
 
 /// Lets the node count as ready once it has what was committed when it came back.
@@ -384,6 +333,12 @@ async fn identify(
             formation.decide(adoptions).await?
         }
     };
+    if let (Founding::Found, Some(backup)) = (&founding, &parts.first_backup) {
+        tracing::info!("all nodes of --bootstrap are new: the cluster is made from the backup");
+        let restored =
+            offline::restore_into(dir, formation.incarnation, config, parts, backup(), None).await?;
+        return Ok(restored.identity);
+    }
     let TakenIn { cluster_id, node_id, joined_at } = match founding {
         Founding::Found => TakenIn { cluster_id: parts.random.id(), node_id: 1, joined_at: 0 },
         Founding::Adopted { cluster_id, node_id } => TakenIn { cluster_id, node_id, joined_at: 0 },
@@ -483,5 +438,6 @@ async fn start_shard(
     started.peer_api.add_replica(SHARD, replica);
     started.service.serve(me.clone(), members, shard.clone());
     started.service.keep_schedules(shard.clone());
+    started.service.keep_compact(config.compact_above_bytes);
     Ok((log, shard, tasks))
 }

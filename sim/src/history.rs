@@ -197,6 +197,15 @@ pub enum Call {
     },
     /// Lets another member lead.
     TransferLeader,
+    /// Takes a backup.
+    Backup,
+    /// Has a member work on its files.
+    Upkeep {
+        /// Its name.
+        name: String,
+        /// False: it compacts them.
+        scrubs: bool,
+    },
     /// Tells a member to let others lead, or that it may lead again.
     Drain {
         /// Its name.
@@ -259,6 +268,15 @@ pub enum Answer {
     Members(Members),
     /// See [`Call::Status`].
     Status(Vec<ReplicaStatus>),
+    /// A whole backup.
+    BackedUp {
+        /// The last entry whose effects it has.
+        index: u64,
+        /// Of its rows.
+        digest: [u8; 16],
+    },
+    /// A backup that the node called complete and the reader refused; why.
+    BadBackup(String),
     /// Refused, for the reason of this name: it has had no effect.
     Refused(String),
     /// There was nobody to do it: it has had no effect.

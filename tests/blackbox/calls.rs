@@ -11,11 +11,14 @@ use crate::harness::Command;
 /// makes it for them.
 const CALLS: &[(&str, &[&str])] = &[
     ("Cluster.Audit", &["audit"]),
+    ("Cluster.Backup", &["cluster backup"]),
+    ("Cluster.Compact", &["cluster compact"]),
     ("Cluster.Drain", &["cluster drain", "cluster undrain"]),
     ("Cluster.Members", &["cluster status"]),
     ("Cluster.RaiseVersion", &["cluster version"]),
     ("Cluster.Recover", &["cluster recover plan", "cluster recover apply"]),
     ("Cluster.RemoveMember", &["cluster remove"]),
+    ("Cluster.Scrub", &["cluster scrub"]),
     ("Cluster.Status", &["cluster status"]),
     ("Cluster.TransferLeader", &["cluster transfer-leader"]),
     ("Cluster.Version", &["cluster version"]),
@@ -115,7 +118,9 @@ fn every_call_has_a_verb_of_the_command_line_and_is_described() {
     );
     let page = |name: &str| fs::read_to_string(root().join(name)).expect("a page");
     let (features, protocol) = (
-        ["docs/features.md", "docs/members.md", "docs/security.md"].map(page).concat(),
+        ["docs/features.md", "docs/members.md", "docs/security.md", "docs/operations/README.md"]
+            .map(page)
+            .concat(),
         page("docs/protocol.md"),
     );
     let mut missing = Vec::new();

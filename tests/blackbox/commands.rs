@@ -273,6 +273,8 @@ fn cluster_status_shows_every_member() {
                 "last",
                 "committed",
                 "data_loss_epoch",
+                "state_bytes",
+                "state_free_bytes",
                 "applied",
                 "flushed",
                 "digest",

@@ -3,7 +3,7 @@
 use crate::architecture::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const FLOORS: [&str; 36] = [
+const FLOORS: [&str; 37] = [
     "random",
     "error",
     "codec",
@@ -23,6 +23,7 @@ const FLOORS: [&str; 36] = [
     "session",
     "core",
     "kv",
+    "backup",
     "cluster",
     "users",
     "namespaces",

@@ -4,49 +4,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use quorate_client::{Peek, Start};
 use serde_json::{Value, json};
 
 use crate::architecture::root;
-use crate::harness::{Cluster, Command, Running, runtime, s, until};
-
-const NEEDED: &str = "the test of the foreign client needs Python 3.9 or newer with venv and pip, found as `python3`: \
-                      install python3, python3-venv and python3-pip, or take it from python.org";
+use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
 
 /// The Python of an environment with what `requirements.txt` names. The first test that asks makes it.
 fn python() -> PathBuf {
-    static PYTHON: LazyLock<PathBuf> = LazyLock::new(installed);
+    static PYTHON: LazyLock<PathBuf> =
+        LazyLock::new(|| python::installed("tests/foreign/requirements.txt", "foreign-python"));
     PYTHON.clone()
-}
-
-/// Makes the environment when it is not there yet or is another.
-fn installed() -> PathBuf {
-    let wanted = fs::read_to_string(root().join("tests/foreign/requirements.txt")).expect("requirements.txt");
-    let check = "import sys, venv, ensurepip; assert sys.version_info >= (3, 9); print(sys.version)";
-    let found = std::process::Command::new("python3").args(["-c", check]).output();
-    let version = match found {
-        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
-        Ok(output) => panic!("{NEEDED}\n{}", String::from_utf8_lossy(&output.stderr)),
-        Err(error) => panic!("{NEEDED}\n{error}"),
-    };
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("foreign-python");
-    let (python, marker) = (dir.join("bin/python"), dir.join("installed"));
-    let content = format!("{version}{wanted}");
-    if fs::read_to_string(&marker).is_ok_and(|installed| installed == content) {
-        return python;
-    }
-    let text = |path: &Path| path.to_str().expect("a path in UTF-8").to_owned();
-    let list = text(&root().join("tests/foreign/requirements.txt"));
-    let run = |program: &str, args: &[&str]| {
-        Command::of(program, "", args).timeout(s(300)).run().ok();
-    };
-    run("python3", &["-m", "venv", "--clear", &text(&dir)]);
-    run(&text(&python), &["-m", "pip", "install", "--quiet", "--only-binary", ":all:", "-r", &list]);
-    fs::write(&marker, content).expect("a note of what is installed");
-    python
 }
 
 /// The program, at work.

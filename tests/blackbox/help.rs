@@ -24,8 +24,13 @@ const NAME_POSITIONS: [&str; 6] = [
 ];
 /// What needs a cluster that has lost most of its members.
 const RECOVERS: &str = "quorate cluster recover apply";
-/// What asks every member: that of other examples is gone.
-const ASKS_ALL: &str = "quorate cluster version";
+/// What asks every member, and so comes before the examples whose member is gone afterwards.
+const ASKS_ALL: [&str; 4] = [
+    "quorate cluster version",
+    "quorate cluster upgrade",
+    "quorate cluster compact",
+    "quorate cluster scrub",
+];
 
 #[test]
 fn every_page_has_examples_and_its_own_options_first() {
@@ -64,15 +69,14 @@ fn every_example_of_every_page_runs() {
     // Versions count from 1 in a new cluster, which one example shows; and a member that is removed is gone.
     let turn = |page: &Page| match page.name().as_str() {
         "quorate kv delete" => 0,
-        "quorate cluster remove" => 2,
-        _ => 1,
+        name if ASKS_ALL.iter().any(|verb| name.starts_with(verb)) => 1,
+        "quorate cluster remove" => 3,
+        _ => 2,
     };
     pages.sort_by_key(turn);
     let apart = |page: &&Page| {
         let name = page.name();
-        NAME_POSITIONS.contains(&name.as_str())
-            || [ASKS_ALL, RECOVERS].contains(&name.as_str())
-            || is_about_users(&name)
+        NAME_POSITIONS.contains(&name.as_str()) || name == RECOVERS || is_about_users(&name)
     };
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
     // One cluster at a time: tests take turns.
@@ -140,6 +144,10 @@ impl Stage {
         });
         if page.name().starts_with("quorate namespace") {
             runtime.block_on(scene::namespaces(&client, &page.examples().concat()));
+        }
+        if page.name() == "quorate inspect" {
+            let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
+            self.example(stopped).expect("a data directory");
         }
         if is_about_users(&page.name()) {
             runtime.block_on(scene::people(&self.cluster.endpoints(), &self.dir, &page.examples().concat()));

@@ -7,7 +7,8 @@
 //! should, and `neighbours` looks at who is served beside a hostile client; `sessions` and `requests` are
 //! programs with the client crate, `newcomers` is what people try first, and `workers` and `keep_going` with
 //! its worker, which `dies`; `cut_off` is one behind a proxy that stops; `foreign` is a client in Python;
-//! `pipes` has what goes from one queue into another;
+//! `pipes` has what goes from one queue into another; `backups`, `upkeep` and `definitions` are an operator's
+//! work, and `operations` runs its pages;
 //! `commands` pins what the verbs do, `shapes` their JSON, and `help`, `shells`, `watch`, `mistakes` and
 //! `colours` what a person at a terminal meets; `architecture`, `dependencies`, `floors`, `circles`,
 //! `facade`, `calls` and `words` hold the house rules; `readme`, `features` and `guide` run those pages as
@@ -19,6 +20,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod architecture;
+mod backups;
 mod batches;
 mod bounds;
 mod calls;
@@ -27,6 +29,7 @@ mod circles;
 mod colours;
 mod commands;
 mod cut_off;
+mod definitions;
 mod dependencies;
 mod dies;
 mod directories;
@@ -57,6 +60,7 @@ mod names;
 mod namespaces;
 mod neighbours;
 mod newcomers;
+mod operations;
 mod order;
 mod outbox;
 mod pipes;
@@ -74,6 +78,7 @@ mod shapes;
 mod shells;
 mod tls;
 mod traces;
+mod upkeep;
 mod users;
 mod versions;
 mod watch;

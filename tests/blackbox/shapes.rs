@@ -42,7 +42,7 @@ type Pinned = (&'static str, String, &'static [&'static str]);
 fn verbs() -> Vec<Pinned> {
     // From the first user on only its token is let in, so they come last.
     let before = [of_queues(), of_subscriptions(), of_messages(), of_some_messages(), of_the_rest()].concat();
-    [before, of_namespaces(), of_users()].concat()
+    [before, of_operations(), of_namespaces(), of_users()].concat()
 }
 
 fn text(parts: &[&str]) -> String {
@@ -215,7 +215,7 @@ fn of_the_rest() -> Vec<Pinned> {
             "name:text id:number shard:number role:text term:number|null last:number|null committed:number|null applied:number|null \
              flushed:number|null digest:text|null client_addr:text disk_free:number|null room:number|null reserve:number|null \
              disk:text|null log_stalled_ms:number|null voter:bool drained:bool|null clock_ahead_ms:number|null \
-             data_loss_epoch:number|null"
+             data_loss_epoch:number|null state_bytes:number|null state_free_bytes:number|null"
                 .into(),
             &["cluster status"],
         ),
@@ -247,6 +247,31 @@ fn of_the_rest() -> Vec<Pinned> {
             &["bench transact --seconds 1 --warmup 0 --producers 2 --consumers 2"],
         ),
         ("bench receive", BENCH.into(), &["bench receive --messages 500 --producers 2 --consumers 2"]),
+    ]
+}
+
+fn of_operations() -> Vec<Pinned> {
+    let backup = "cluster_id:text index:number time:time version:number program:text digest:text rows:number bytes:number";
+    let upgrade = "state:text active:number target:number behind:list-text";
+    vec![
+        ("cluster backup", backup.into(), &["cluster backup {dir}/backup"]),
+        ("backup verify", backup.into(), &["backup verify {dir}/backup"]),
+        (
+            "cluster restore",
+            "name:text cluster_id:text former_cluster_id:text index:number time:time".into(),
+            &["cluster restore {dir}/backup --data-dir {dir}/restored"],
+        ),
+        (
+            "inspect",
+            "name:text id:number cluster_id:text first:number last:number last_term:number committed:number time:time \
+             subscriptions:list-@inspected"
+                .into(),
+            &["inspect {dir}/restored"],
+        ),
+        ("cluster compact", "name:text freed_bytes:number".into(), &["cluster compact n1"]),
+        ("cluster scrub", "name:text checked_bytes:number".into(), &["cluster scrub n1 --rate 0"]),
+        ("cluster upgrade status", upgrade.into(), &["cluster upgrade status"]),
+        ("cluster upgrade finalize", upgrade.into(), &["cluster upgrade finalize"]),
     ]
 }
 
@@ -320,6 +345,8 @@ fn every_verb_with_json_has_a_pinned_shape() {
     let mut pinned: BTreeSet<String> = verbs().iter().map(|(verb, _, _)| (*verb).to_owned()).collect();
     // A cluster that works refuses it: `lost_majority.rs` has its shape.
     pinned.insert("cluster recover apply".into());
+    // `definitions.rs` has these.
+    pinned.extend(["export".into(), "import".into()]);
     assert_eq!(found, pinned);
 }
 

@@ -24,11 +24,14 @@ pub fn calls() -> Vec<Call> {
 fn of_cluster() -> Vec<Call> {
     vec![
         ("Cluster.Audit", Permitted, Vec::new()),
+        ("Cluster.Backup", Permitted, Vec::new()),
+        ("Cluster.Compact", Permitted, Vec::new()),
         ("Cluster.Drain", Permitted, v1::DrainRequest { name: "none".into(), drained: true }.encode_to_vec()),
         ("Cluster.Members", Users, Vec::new()),
         ("Cluster.RaiseVersion", Permitted, Vec::new()),
         ("Cluster.Recover", Permitted, Vec::new()),
         ("Cluster.RemoveMember", Permitted, v1::RemoveMemberRequest { name: "none".into() }.encode_to_vec()),
+        ("Cluster.Scrub", Permitted, Vec::new()),
         ("Cluster.Status", Users, Vec::new()),
         (
             "Cluster.TransferLeader",

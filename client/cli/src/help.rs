@@ -20,8 +20,11 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "delayed", "transact", "kv",
         ],
     ),
-    ("Queues", &["queue", "sub", "stat", "explain", "consumers", "producers", "namespace"]),
-    ("The cluster", &["cluster", "health", "bench"]),
+    (
+        "Queues",
+        &["queue", "sub", "stat", "explain", "consumers", "producers", "namespace", "export", "import"],
+    ),
+    ("The cluster", &["cluster", "health", "backup", "inspect", "bench"]),
     ("Who may do what", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
     ("This command", &["context", "completions", "man", "help"]),
 ];

@@ -6,6 +6,8 @@
 
 mod advice;
 mod audit;
+#[cfg(feature = "node")]
+mod backup;
 mod bench;
 mod clock;
 mod cluster;
@@ -13,6 +15,7 @@ mod completions;
 mod consumers;
 mod context;
 mod copy;
+mod definitions;
 mod delayed;
 mod differs;
 mod excerpt;
@@ -22,6 +25,8 @@ mod frame;
 mod grant;
 mod health;
 mod help;
+#[cfg(feature = "node")]
+mod inspect;
 mod json;
 mod kv;
 mod man;
@@ -44,6 +49,8 @@ mod secret;
 mod server;
 mod stat;
 mod stop;
+#[cfg(feature = "node")]
+mod stopped;
 mod sub;
 mod suggest;
 mod table;
@@ -200,6 +207,17 @@ Examples:
 "
     )]
     Cluster(cluster::Verb),
+    /// Check a backup that `cluster backup` has made.
+    #[cfg(feature = "node")]
+    #[command(subcommand, after_help = backup::EXAMPLES)]
+    Backup(backup::Verb),
+    /// Read the data directory of a stopped node.
+    #[cfg(feature = "node")]
+    Inspect(inspect::Args),
+    /// Print the definitions of namespaces, queues, subscriptions and users.
+    Export(definitions::export::Args),
+    /// Create and update what a file of definitions has.
+    Import(definitions::import::Args),
     /// Whether the cluster is well, by the exit code: for scripts and probes.
     Health(health::Args),
     /// Measure this cluster, and check what it promises while measuring.
@@ -300,7 +318,7 @@ fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let typed = Typed::new(&matches);
     let options = Options::of(typed.given);
-    let format = options.as_ref().map_or(Format::Table, |options| options.output);
+    let format = typed.given.try_get_one("output").ok().flatten().copied().unwrap_or(Format::Table);
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
@@ -349,6 +367,12 @@ async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Kv(verb) => kv::run(verb).await,
         Verb::Stat(args) => stat::run(args).await,
         Verb::Cluster(verb) => cluster::run(verb).await,
+        #[cfg(feature = "node")]
+        Verb::Backup(verb) => backup::run(verb).await,
+        #[cfg(feature = "node")]
+        Verb::Inspect(args) => Box::pin(inspect::run(args)).await,
+        Verb::Export(args) => definitions::export::run(args).await,
+        Verb::Import(args) => Box::pin(definitions::import::run(args)).await,
         Verb::Health(args) => health::run(args).await,
         Verb::Bench(verb) => Box::pin(bench::run(verb)).await,
         Verb::Tls(verb) => tls::run(&verb),

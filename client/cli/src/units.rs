@@ -124,6 +124,16 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     number.checked_mul(factor).ok_or_else(|| format!("{text:?} is more bytes than can be counted"))
 }
 
+/// Reads bytes a second of work in the background; 0 means no limit.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    match size(text)? {
+        1..quorate_terms::limits::RATE_MIN => {
+            Err(format!("{text:?} is too slow; write 64KiB or more, or 0 for no limit"))
+        }
+        rate => Ok(rate),
+    }
+}
+
 /// `1536` as `1.5 KiB`.
 pub(super) fn bytes_for_people(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];

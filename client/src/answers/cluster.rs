@@ -206,9 +206,13 @@ pub struct ReplicaStatus {
     /// How far its wall clock is ahead, at least, of that of the node that was asked, in milliseconds; 0
     /// where the difference is less than the time that it took to ask.
     pub clock_ahead_ms: i64,
-    /// How often the cluster went on without most of its members, as this replica knows: each time, what only
-    /// the others had was lost. See [`Cluster::recover`](crate::Cluster::recover).
+    /// How often the cluster was recovered or restored, as this replica knows: each time, acknowledged data
+    /// may have been lost. See [`Cluster::recover`](crate::Cluster::recover).
     pub data_loss_epoch: u64,
+    /// Bytes of the file of its state.
+    pub state_bytes: u64,
+    /// Of these, bytes of free pages, which a compaction gives back to the file system.
+    pub state_free_bytes: u64,
 }
 
 /// A member, when it is to be decided who goes on after most of them were lost.
@@ -352,6 +356,8 @@ impl ReplicaStatus {
             drained: wire.drained,
             clock_ahead_ms: wire.clock_ahead_ms,
             data_loss_epoch: wire.data_loss_epoch,
+            state_bytes: wire.state_bytes,
+            state_free_bytes: wire.state_free_bytes,
         }
     }
 }

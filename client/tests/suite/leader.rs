@@ -161,3 +161,13 @@ async fn everything_follows_a_leader_that_returned_under_its_own_name() {
         assert!(one.unwrap().is_ok() && other.unwrap().is_ok());
     }
 }
+
+#[tokio::test]
+async fn a_backup_that_was_interrupted_never_looks_complete() {
+    let node = Fake::start().await;
+    let mut backup = node.client(PATIENCE).cluster().backup(None).await.unwrap();
+    assert_eq!(backup.next().await.unwrap().unwrap(), "first");
+    for _ in 0..2 {
+        assert!(matches!(backup.next().await, Err(Error::Interrupted(_))));
+    }
+}

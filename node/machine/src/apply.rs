@@ -139,7 +139,8 @@ fn carry_out<S: Store>(tx: &mut Tx<'_, S>, verb: Verb) -> Result<Outcome, StoreE
         Verb::Transact(command) => ops::transact(tx, &command),
         Verb::PutUser(command) => ops::put_user(tx, command),
         Verb::PutNamespace(command) => ops::put_namespace(tx, &command),
-        Verb::Note(command) => ops::note(tx, &command),
+        Verb::Note(_) => Ok(crate::reply::Reply::Done), // it is recorded like every act, and that is all
+        Verb::BeginEpoch(command) => ops::begin_epoch(tx, command),
     };
     match done {
         Ok(reply) => Ok(Ok(reply)),

@@ -271,21 +271,39 @@ pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
     Ok(u128::from_be_bytes(bytes))
 }
 
+/// The digest of rows that pass by one after the other.
+#[derive(Default)]
+pub struct Recount {
+    sum: u128,
+    scratch: Vec<u8>,
+}
+
+impl Recount {
+    /// Counts a row.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        if counted(key) {
+            self.sum = self.sum.wrapping_add(row_hash(&mut self.scratch, key, value));
+        }
+    }
+
+    /// Of the rows so far.
+    pub fn digest(&self) -> [u8; 16] {
+        self.sum.to_be_bytes()
+    }
+}
+
 /// The digest computed anew by a scan of every row: for tests and checks, never on a path that serves. Fails
 /// like the store.
 pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
-    let mut sum = 0u128;
-    let mut scratch = Vec::new();
+    let mut rows = Recount::default();
     let mut from = vec![0u8];
     while let Some((key, value)) = store.first(&from, &[u8::MAX])? {
-        if counted(&key) {
-            sum = sum.wrapping_add(row_hash(&mut scratch, &key, &value));
-        }
+        rows.add(&key, &value);
         from.clear();
         from.extend_from_slice(&key);
         from.push(0);
     }
-    Ok(sum.to_be_bytes())
+    Ok(rows.digest())
 }
 
 /// Rows that do not go together: the disk holds an older one than it was given, which no checksum tells, or

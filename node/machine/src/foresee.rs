@@ -47,7 +47,8 @@ pub fn foresee(store: &impl Read, verb: &Verb) -> Result<Option<Refusal>, StoreE
         | Verb::RaiseVersion(_)
         | Verb::PutUser(_)
         | Verb::PutNamespace(_)
-        | Verb::Note(_) => Ok(()),
+        | Verb::Note(_)
+        | Verb::BeginEpoch(_) => Ok(()),
     };
     match found {
         Ok(()) => Ok(None),

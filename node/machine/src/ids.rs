@@ -26,7 +26,7 @@ pub(crate) fn resolve<S: Store>(
     ids: &[u128],
 ) -> Result<Vec<Option<u64>>, Stop> {
     let (begun, mut gone) = (tx.rows.touched(), 0..0);
-    let mut next = tx.queue(queue)?.next_position;
+    let mut next = tx.next_position(queue)?;
     let (mut known, mut new) = (Vec::with_capacity(ids.len()), BTreeMap::new());
     for id in ids {
         let at = match (*id, new.get(id)) {
@@ -88,7 +88,7 @@ fn is_in_queue<S: Store>(
     for at in 0..tx.queue(queue)?.subs.len() {
         let sub = SubId { queue, sub: tx.queue(queue)?.subs[at] };
         let row = tx.sub(sub)?;
-        let (cursor, in_runs) = (row.cursor, row.length(row.cursor));
+        let (cursor, in_runs) = (row.cursor, row.in_runs());
         if position >= cursor {
             return Ok(true);
         }

@@ -28,6 +28,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) unsent: Vec<Unsent>,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
+    /// See [`Tx::numbers_from`].
+    numbers_from: Option<u64>,
     budget: Budget,
     dirty: BTreeSet<SubId>,
     last_needed_by: Option<SubId>,
@@ -71,6 +73,7 @@ impl<'a, S: Store> Tx<'a, S> {
             traced: Vec::new(),
             unsent: Vec::new(),
             some_unsent: None,
+            numbers_from: None,
             budget,
             dirty: BTreeSet::new(),
             last_needed_by: None,
@@ -184,6 +187,27 @@ impl<'a, S: Store> Tx<'a, S> {
         let found = self.rows.first(&key::all_unsent(), &key::all_garbage_bodies().end())?.is_some();
         self.some_unsent = Some(found);
         Ok(found)
+    }
+
+    /// No position, token or version below this is given out any more: see
+    /// [`BeginEpoch`](crate::command::BeginEpoch).
+    pub(crate) fn numbers_from(&mut self) -> Result<u64, StoreError> {
+        if let Some(known) = self.numbers_from {
+            return Ok(known);
+        }
+        let from = row::get::<row::Ids>(&self.rows, &key::ids())?.map_or(0, |ids| ids.numbers_from);
+        self.numbers_from = Some(from);
+        Ok(from)
+    }
+
+    /// That has changed.
+    pub(crate) fn forget_numbers(&mut self) {
+        self.numbers_from = None;
+    }
+
+    /// The position that the next message of a queue gets.
+    pub(crate) fn next_position(&mut self, queue: QueueId) -> Result<u64, StoreError> {
+        Ok(self.numbers_from()?.max(self.queue(queue)?.next_position))
     }
 
     /// Sets a row that is not kept decoded.

@@ -50,6 +50,7 @@ pub fn weight(verb: &Verb) -> u64 {
             | Verb::PutUser(_)
             | Verb::PutNamespace(_)
             | Verb::Note(_)
+            | Verb::BeginEpoch(_)
             | Verb::Reschedule(_) => COMMAND_ROWS,
         }
 }

@@ -47,6 +47,10 @@ pub struct ReplicaStatus {
     pub clock_ms: u64,
     /// How often the cluster went on without most of its members.
     pub data_loss_epoch: u64,
+    /// Bytes of the file of its state.
+    pub state_bytes: u64,
+    /// Of these, bytes of free pages, which a compaction gives back to the file system.
+    pub state_free_bytes: u64,
 }
 
 impl From<wire::PeerReplica> for ReplicaStatus {
@@ -71,6 +75,8 @@ impl From<wire::PeerReplica> for ReplicaStatus {
             drained: report.drained,
             clock_ms: replica.clock_ms,
             data_loss_epoch: replica.data_loss_epoch,
+            state_bytes: replica.state_bytes,
+            state_free_bytes: replica.state_free_bytes,
         }
     }
 }

@@ -19,6 +19,7 @@ pub struct Health {
     silent_after: Duration,
     progress: Mutex<Progress>,
     drained: AtomicBool,
+    compacting: AtomicBool,
 }
 
 /// Whether a log goes on.
@@ -56,7 +57,14 @@ impl Progress {
 impl Health {
     /// Of a node that hears from a leader at least every `silent_after`.
     pub fn new(log: ShardLog, state: State, silent_after: Duration) -> Self {
-        Self { log, state, silent_after, progress: Mutex::default(), drained: AtomicBool::new(false) }
+        Self {
+            log,
+            state,
+            silent_after,
+            progress: Mutex::default(),
+            drained: AtomicBool::new(false),
+            compacting: AtomicBool::new(false),
+        }
     }
 
     /// How it is now.
@@ -73,9 +81,14 @@ impl Health {
         self.drained.store(drained, Ordering::Relaxed);
     }
 
+    /// A node counts as drained while it compacts its state, whatever an operator has said.
+    pub fn set_compacting(&self, compacting: bool) {
+        self.compacting.store(compacting, Ordering::Relaxed);
+    }
+
     /// Whether others are to lead.
     pub fn is_drained(&self) -> bool {
-        self.drained.load(Ordering::Relaxed)
+        self.drained.load(Ordering::Relaxed) || self.compacting.load(Ordering::Relaxed)
     }
 
     /// Whether the log takes no more.

@@ -87,6 +87,8 @@ pub struct Network {
     pub log: ShardLog,
     /// A snapshot that does not get on for so long is given up.
     pub snapshot_stall: Duration,
+    /// Bytes a second of a snapshot that is sent; 0: no limit.
+    pub(crate) snapshot_rate: u64,
     /// Longest message that a peer takes, in bytes.
     pub peer_message_bytes_max: usize,
     /// The snapshots that are being sent.

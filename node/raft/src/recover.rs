@@ -1,55 +1,101 @@
-//! Going on after most of the members were lost: one that is left becomes the only one.
+//! Going on after data was lost: a member that is left, or a node made from a backup, becomes the only one.
 //!
-//! Its log ends with what it has, committed or not, and two more entries: a membership of itself, and a note
-//! that data may have been lost. No other node can have entries of their term, since its own vote stands for
-//! that. Whoever of the others comes back with its data is told that it was removed: no new member gets an id
-//! that one of them may have.
+//! Its log ends with what it has, committed or not, and two more entries: a membership of itself, and the
+//! beginning of a data-loss epoch. No other node can have entries of their term, since its own vote stands
+//! for that. Whoever of the others comes back with its data is told that it was removed: no new member gets
+//! an id that one of them may have.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use openraft::Membership;
-use quorate_machine::command::{Act, Batch, By, Command, GiveNodeIds, Note, Verb};
+use quorate_machine::command::{Batch, BeginEpoch, By, Command, GiveNodeIds, Note, Verb};
 use quorate_machine::read;
 use quorate_storage::log::{LogId, ShardLog, Vote};
 use quorate_storage::state::State;
 
 use crate::error::Error;
-use crate::types::{Commands, Entry, Payload, entry_to_record, log_id_from_store, members_from_bytes};
+use crate::types::{
+    Commands, Entry, Members, Payload, Peer, entry_to_record, log_id_from_store, members_from_bytes,
+    members_to_bytes,
+};
 
 /// So many ids are left out: the lost members may have given out some of which this one has not heard.
 const IDS_LOST_MAX: u64 = 1000;
 
-/// Makes this node the only member, with the log that it has. The replica must not run.
+/// The node that goes on.
+pub struct Survivor {
+    /// Its id.
+    pub id: u64,
+    /// What the membership is to say of it.
+    pub peer: Peer,
+    /// What the record of acts is to say.
+    pub note: Note,
+    /// Positions, tokens and versions go on so much above those that [`read::numbers_after_loss`] asks for.
+    pub numbers_beyond: u64,
+}
+
+/// Makes this node the only member, with the log that it has. The replica must not run, and the state must
+/// have the commands of the whole log, in memory at least.
 ///
 /// # Errors
-/// The node is no member in its own state, or its disk failed.
-pub async fn go_on_alone(log: &ShardLog, state: &State, id: u64) -> Result<(), Error> {
-    let stopped = |e: &dyn std::fmt::Display| Error::Stopped(e.to_string());
-    let members = members_from_bytes(&state.applied().membership).map_err(|e| stopped(&e))?;
-    let me = members.membership().get_node(&id).cloned();
-    let me = me.ok_or_else(|| stopped(&"this node is no member in its own state"))?;
+/// The disk failed.
+pub async fn go_on_alone(log: &ShardLog, state: &State, survivor: Survivor) -> Result<(), Error> {
+    let (id, batch) = (survivor.id, new_epoch(state, &survivor)?);
     let last = log.last().or_else(|| log.purged());
     let former = log.vote().map_or(0, |vote| vote.term).max(last.map_or(0, |last| last.term));
     let (term, index) = (former + 1, last.map_or(0, |last| last.index));
-    log.save_vote(Vote { term, node: id, committed: false }).await.map_err(|e| stopped(&e))?;
-    let note = Note { act: Act::RecoverCluster.into(), subject: me.name.clone(), done: true };
-    let (now_ms, version) = {
-        let reader = state.read();
-        let now_ms = read::now_ms(&reader).map_err(|e| stopped(&e))?;
-        (now_ms, read::active_version(&reader).map_err(|e| stopped(&e))?)
-    };
-    let above = members.membership().nodes().map(|(id, _)| *id).max().unwrap_or(id);
-    let ids = Verb::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX });
-    let note = Command { by: Some(By::default()), ..Command::from(Verb::Note(note)) };
-    let batch = Batch { format_version: version, ..Batch::new(now_ms, vec![note, ids.into()]) };
-    let alone = Membership::new(vec![[id].into()], BTreeMap::from([(id, me)])).map_err(|e| stopped(&e))?;
+    log.save_vote(Vote { term, node: id, committed: false }).await.map_err(stopped)?;
     let entry = |more: u64, payload| {
         let log_id = log_id_from_store(LogId { term, node: id, index: index + more });
         entry_to_record(Entry { log_id, payload })
     };
-    let records =
-        vec![entry(1, Payload::Membership(alone)), entry(2, Payload::Normal(Commands(batch.encode())))];
+    let alone = Payload::Membership(alone(id, survivor.peer)?);
+    let records = vec![entry(1, alone), entry(2, Payload::Normal(Commands(batch.encode())))];
     // What failed is said by who waits for it.
-    log.append(records, Box::new(|_| {})).map_err(|e| stopped(&e))?;
-    log.wait_durable(index + 2).await.map_err(|e| stopped(&e))
+    log.append(records, Box::new(|_| {})).map_err(stopped)?;
+    log.wait_durable(index + 2).await.map_err(stopped)
+}
+
+/// What the state's membership says of a node.
+///
+/// # Errors
+/// It is no member there.
+pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
+    let members = members_from_bytes(&state.applied().membership).map_err(stopped)?;
+    members
+        .membership()
+        .get_node(&id)
+        .cloned()
+        .ok_or_else(|| stopped("this node is no member in its own state"))
+}
+
+/// A membership of one node since an entry, as a state keeps it.
+///
+/// # Errors
+/// openraft does not take it.
+pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> {
+    Ok(members_to_bytes(&Members::new(Some(log_id_from_store(since)), alone(id, peer)?)))
+}
+
+fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
+    let rows = state.read();
+    let members = members_from_bytes(&rows.applied().membership).map_err(stopped)?;
+    let above = members.membership().nodes().map(|(id, _)| *id).fold(survivor.id, u64::max);
+    let numbers_from = read::numbers_after_loss(&rows).map_err(stopped)? + survivor.numbers_beyond;
+    let commands = vec![
+        Verb::BeginEpoch(BeginEpoch { numbers_from }).into(),
+        Command { by: Some(By::default()), ..Verb::Note(survivor.note.clone()).into() },
+        Verb::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX }).into(),
+    ];
+    let format_version = read::active_version(&rows).map_err(stopped)?;
+    Ok(Batch { format_version, ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands) })
+}
+
+fn alone(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {
+    Membership::new(vec![[id].into()], BTreeMap::from([(id, peer)])).map_err(stopped)
+}
+
+fn stopped(why: impl std::fmt::Display) -> Error {
+    Error::Stopped(why.to_string())
 }

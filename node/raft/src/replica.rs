@@ -1,5 +1,6 @@
 //! One replica of one shard, without openraft's generics: what the rest of the node sees.
 
+mod keep_up;
 mod start;
 mod status;
 
@@ -116,6 +117,7 @@ struct Inner {
     refusal: watch::Sender<Option<Shortage>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<UnderWay>,
+    upkeep: watch::Sender<crate::upkeep::Last>,
     wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 

@@ -450,6 +450,15 @@ impl Peer for PeerApi {
         self.replica(request.into_inner().route)?.end_to_recover();
         Ok(Response::new(wire::PeerRecoverResponse {}))
     }
+
+    async fn upkeep(
+        &self,
+        request: Request<wire::UpkeepRequest>,
+    ) -> Result<Response<wire::UpkeepResponse>, Status> {
+        let asked = request.get_ref().into();
+        let outcome = self.replica(request.into_inner().route)?.upkeep(asked).await;
+        Ok(Response::new(crate::upkeep::answer(outcome)))
+    }
 }
 
 /// The answer to a heartbeat whose result waits for the disk: that this replica follows the leader now, by

@@ -25,6 +25,8 @@ pub struct Settings {
     pub retention_interval: Duration,
     /// A snapshot, which may take as long as it likes, is given up when it does not get on for so long.
     pub snapshot_stall: Duration,
+    /// A snapshot is sent no faster than this; 0: no limit.
+    pub snapshot_bytes_per_second: u64,
     /// Longest message that a peer takes, in bytes. Less only where a test wants to see what happens beyond
     /// it.
     pub peer_message_bytes_max: usize,
@@ -42,6 +44,7 @@ impl Default for Settings {
             log_bytes_max: 512 * 1024 * 1024,
             retention_interval: Duration::from_secs(1),
             snapshot_stall: Duration::from_secs(60),
+            snapshot_bytes_per_second: 0,
             peer_message_bytes_max: PEER_MESSAGE_BYTES_MAX,
             log_stall_after: Duration::from_secs(5),
         }

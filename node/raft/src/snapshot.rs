@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 use twox_hash::XxHash3_128;
 
 use crate::progress::Progress;
+use crate::throttle::Throttle;
 use crate::types::{Vote, log_id_from_store, log_id_to_wire, vote_from_wire, vote_to_wire};
 
 pub use receive::receive;
@@ -55,8 +56,9 @@ pub async fn send(
     route: wire::Route,
     vote: &Vote,
     progress: &Progress,
+    bytes_per_second: u64,
 ) -> Result<Vote, NotSent> {
-    let mut snapshot = state.snapshot().await.map_err(failed)?;
+    let snapshot = state.snapshot().await.map_err(failed)?;
     progress.note();
     let mut claimed = snapshot.applied();
     if planted(Bug::SnapshotClaimsTooMuch) {
@@ -82,10 +84,12 @@ pub async fn send(
     let produce = async {
         let (mut hash, mut rows) = (XxHash3_128::new(), 0);
         let _ = tx.send(part(Part::Head(head))).await; // a closed channel shows in the answer
-        while let Some(chunk) = snapshot.next_chunk().map_err(failed)? {
+        let (mut chunks, mut throttle) = (snapshot.read_ahead(), Throttle::new(bytes_per_second));
+        while let Some(chunk) = chunks.next().await.map_err(failed)? {
             if buggify("raft/snapshot/give_up") {
                 return Err(failed("the transfer is given up half way"));
             }
+            throttle.pass(chunk.bytes.len() as u64).await;
             hash.write(&chunk.bytes);
             rows += chunk.rows;
             if tx.send(part(Part::Chunk(chunk.bytes))).await.is_err() {
@@ -95,7 +99,7 @@ pub async fn send(
         }
         let digest = Bytes::copy_from_slice(&hash.finish_128().to_be_bytes());
         let _ = tx.send(part(Part::End(wire::SnapshotEnd { rows, digest }))).await;
-        drop((tx, snapshot)); // the environment may use its pages again while the receiver works
+        drop(tx);
         Ok::<(), NotSent>(())
     };
     let answer = async { client.snapshot(ReceiverStream::new(rx)).await.map_err(NotSent::from) };

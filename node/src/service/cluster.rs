@@ -59,6 +59,10 @@ impl Service {
     pub async fn accounts(&self, context: &Context) -> Result<Vec<Account>, Unavailable> {
         let replica = &self.shard(context)?.replica;
         let membership = replica.membership();
+        // A new member that has not heard of itself yet knows no members, or those of long ago.
+        if membership.members.is_empty() || membership.index() < self.member()?.0.joined_at {
+            return Err(Unavailable::Forming);
+        }
         let asked = membership.members.iter().map(async |Member { id, peer }| {
             let asked_ms = replica.wall_ms();
             let answer = self.ask(context, (*id, &peer.peer_addr)).await;

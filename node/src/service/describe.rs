@@ -113,6 +113,11 @@ impl Describe for Overload {
             Self::Watches => of("too many clients wait for changes of KV keys at this node")
                 .action("wait for fewer keys at once"),
             Self::MemberChanges => of("other changes of the members are waiting"),
+            Self::Backups => of("other backups are under way at this node"),
+            Self::BackupInTheWay => {
+                of("the backup was given up, since the node needs the room that it holds")
+                    .action("back up again, at a higher rate or with more room on the disk")
+            }
             Self::Passwords => of("too many passwords are being looked at").action("use a token"),
             Self::NamespacePace => {
                 of("as much is published in the namespace as may be in a second").action(SLOWER)

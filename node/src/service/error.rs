@@ -33,6 +33,10 @@ pub enum Overload {
     UserPace,
     /// The user uses as many connections as it may.
     UserConnections,
+    /// As many backups are under way as may be.
+    Backups,
+    /// A backup holds room that the node needs.
+    BackupInTheWay,
 }
 
 /// New bytes are refused, because a disk is nearly full.

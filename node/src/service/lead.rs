@@ -85,7 +85,7 @@ impl Service {
 }
 
 /// Whoever came last, where a new member takes the place of a lost one.
-fn named<'a>(membership: &'a Membership, name: &'a str) -> Result<&'a Member, LeadError> {
+pub(super) fn named<'a>(membership: &'a Membership, name: &'a str) -> Result<&'a Member, LeadError> {
     let found = membership.named(name).max_by_key(|member| member.id);
     found.ok_or_else(|| LeadError::UnknownMember(name.to_owned()))
 }

@@ -8,6 +8,7 @@
 pub mod access;
 mod acts;
 pub mod admission;
+mod backup;
 pub mod cluster;
 pub mod consume;
 mod context;
@@ -33,6 +34,7 @@ mod space;
 mod subscriptions;
 pub mod traces;
 pub mod transactions;
+mod upkeep;
 pub mod users;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,7 +48,7 @@ use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::state::StateReader;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -63,6 +65,9 @@ use traces::{Tracer, Traces};
 
 pub use context::Context;
 pub use pace::{Pace, UserLimits};
+
+/// Backups that a node makes at a time: each keeps pages and records from being reused.
+const BACKUPS_MAX: usize = 2;
 
 /// What a node can be asked. Before the node is a member there is no shard, and every request is refused.
 /// Clones share it.
@@ -86,6 +91,8 @@ struct Shared {
     gathered: Gathered,
     /// Told when a schedule has changed.
     schedules: Notify,
+    /// A permit for each backup that may be made besides those under way.
+    backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
     streams: TaskTracker,
 }
@@ -133,6 +140,7 @@ impl Service {
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
             schedules: Notify::new(),
+            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams,
         };
         Self(Arc::new(shared))

@@ -24,6 +24,8 @@ const DAMAGED: &str = "damaged";
 const IDENTITY: &str = "identity.";
 /// Names the pod in which the node was a member last.
 const POD: &str = "pod";
+/// Says that a backup is on its way into the directory.
+const RESTORING: &str = "restoring";
 /// Says that the directory is being cleared.
 const DISCARD: &str = "discard";
 /// Is left behind then: whoever the directory belongs to next was a member before.
@@ -64,12 +66,70 @@ impl DataDir {
     /// opened.
     pub fn open(path: &Path) -> Result<DataDir, Error> {
         make(path)?;
-        let path = path.canonicalize().map_err(|e| Error::io("looking at", path, &e))?;
-        let lock = take_lock(&path)?;
-        finish_discard(&path)?;
-        if let Ok(what) = fs::read_to_string(path.join(DAMAGED)) {
+        let (path, lock) = enter(path)?;
+        check_restored(&path)?;
+        if let Some(what) = Self::damage(&path) {
             return Err(Error::corrupt(path.display().to_string(), what));
         }
+        Self::load(path, lock)
+    }
+
+    /// Opens the directory of a member to read what can be read, also if damage was met in it.
+    ///
+    /// # Errors
+    /// As [`open`](DataDir::open); [`Error::Identity`] if it is no data directory.
+    pub fn open_to_read(path: &Path) -> Result<DataDir, Error> {
+        if !names(path)?.iter().any(|name| name.starts_with(IDENTITY)) {
+            let what = "there is none, so this is no data directory of a node".into();
+            return Err(Error::Identity { path: path.to_owned(), what });
+        }
+        let (path, lock) = enter(path)?;
+        check_restored(&path)?;
+        Self::load(path, lock)
+    }
+
+    /// Like [`open`](DataDir::open), but what a restore has left that did not finish is removed first.
+    ///
+    /// # Errors
+    /// As [`open`](DataDir::open).
+    pub fn open_to_restore(path: &Path) -> Result<DataDir, Error> {
+        if path.join(RESTORING).exists() {
+            let (path, lock) = enter(path)?;
+            if check_restored(&path).is_err() {
+                remove(&path, is_data)?;
+                remove(&path, |name| name == RESTORING)?;
+            }
+            return Self::load(path, lock);
+        }
+        Self::open(path)
+    }
+
+    /// Like [`create`](DataDir::create), for a directory that a backup is to become. No node starts in it
+    /// before [`restored`](DataDir::restored).
+    ///
+    /// # Errors
+    /// As [`create`](DataDir::create).
+    pub fn begin_restore(&self, identity: Identity) -> Result<(), Error> {
+        if self.identity().is_none() {
+            write(self.path(), RESTORING, "")?;
+        }
+        self.create(identity)
+    }
+
+    /// All of the backup is on disk.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn restored(&self) -> Result<(), Error> {
+        remove(self.path(), |name| name == RESTORING)
+    }
+
+    /// The damage that was met in a directory, if any.
+    pub fn damage(path: &Path) -> Option<String> {
+        fs::read_to_string(path.join(DAMAGED)).ok()
+    }
+
+    fn load(path: PathBuf, lock: File) -> Result<DataDir, Error> {
         let identity = identity::load(&path)?;
         let environments = environments(&path)?;
         match &identity {
@@ -280,22 +340,39 @@ impl DataDir {
     }
 }
 
+/// Takes the lock of a directory. Returns its full path, too.
+fn enter(path: &Path) -> Result<(PathBuf, File), Error> {
+    let path = path.canonicalize().map_err(|e| Error::io("looking at", path, &e))?;
+    let lock = take_lock(&path)?;
+    finish_discard(&path)?;
+    Ok((path, lock))
+}
+
+fn check_restored(path: &Path) -> Result<(), Error> {
+    if path.join(RESTORING).exists() { Err(Error::HalfRestored { path: path.to_owned() }) } else { Ok(()) }
+}
+
+/// Whether a node has made it. A volume may have files of its own there.
+fn is_data(name: &str) -> bool {
+    [LOG, POD, DAMAGED].contains(&name) || [STATE, IDENTITY].iter().any(|start| name.starts_with(start))
+}
+
+fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
+    for name in names(path)?.into_iter().filter(|name| which(name)) {
+        let old = path.join(name);
+        let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
+        removed.map_err(|e| Error::io("removing", &old, &e))?;
+    }
+    sync_dir(path)
+}
+
 /// Goes on where a crash ended [`DataDir::discard`]. Whoever calls it has the lock.
 fn finish_discard(path: &Path) -> Result<(), Error> {
     let mark = path.join(DISCARD);
     if !mark.exists() {
         return Ok(());
     }
-    // A volume may have files of its own there.
-    let is_ours = |name: &String| {
-        [LOG, POD, DAMAGED].contains(&name.as_str())
-            || [STATE, ASIDE, IDENTITY].iter().any(|start| name.starts_with(start))
-    };
-    for name in names(path)?.into_iter().filter(is_ours) {
-        let old = path.join(name);
-        let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
-        removed.map_err(|e| Error::io("removing", &old, &e))?;
-    }
+    remove(path, |name| is_data(name) || name.starts_with(ASIDE))?;
     let left = path.join(DISCARDED);
     fs::create_dir(&left).map_err(|e| Error::io("making", &left, &e))?;
     sync_dir(path)?;

@@ -119,6 +119,24 @@ pub enum Error {
         /// How many there are, on the disk or under `--map-bytes-max`.
         free_bytes: u64,
     },
+    /// The state was not compacted, and is as it was.
+    #[error("{why}")]
+    NotCompacted {
+        /// What stood in the way.
+        why: String,
+    },
+    /// A backup is not what was written.
+    #[error("the backup cannot be used: {what}")]
+    BadBackup {
+        /// What does not fit.
+        what: String,
+    },
+    /// A backup was to become this directory, and did not.
+    #[error("a restore into {} did not finish: run it again, or empty the directory", .path.display())]
+    HalfRestored {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// Another snapshot began to arrive, or the state is closing.
     #[error("shard {shard}: another snapshot has taken the place of this one")]
     SnapshotReplaced {
@@ -181,6 +199,10 @@ impl Error {
 
     pub(crate) fn corrupt(place: impl Into<String>, what: impl Into<String>) -> Error {
         Error::Corrupt { place: place.into(), what: what.into() }
+    }
+
+    pub(crate) fn bad_backup(what: impl Into<String>) -> Error {
+        Error::BadBackup { what: what.into() }
     }
 
     pub(crate) fn misuse(shard: u32, what: impl Into<String>) -> Error {

@@ -9,6 +9,7 @@
 //!                    .1, .2, … after each snapshot that was installed,
 //!                    and then .new, beside it while one arrives
 //!   pod              the pod in which the node was a member last, if it runs in one
+//!   restoring        there until a backup has become this directory
 //!   aside-<n>/       what an earlier, damaged incarnation left behind; never read
 //! ```
 //!
@@ -18,6 +19,7 @@
 //!   it is the one that was written. One writer serves all shards, so a commit is shared by whatever had
 //!   arrived.
 //! * [`state`]: apply never waits for the disk, and the state on disk is never ahead of the log on disk.
+//! * [`backup`]: the state after one entry as a stream of bytes, in which no change goes unnoticed.
 //! * [`data_dir`] and [`identity`]: a directory that lost what it had promised is told apart from a new one.
 //! * [`watch`]: a directory that is gone, and a volume that is nearly full, are noticed while nothing is
 //!   written.
@@ -28,6 +30,7 @@
 //! process ends. Only a full map and a full disk are waited for, because they lose nothing.
 #![warn(missing_docs)]
 
+pub mod backup;
 pub mod data_dir;
 pub mod disk;
 mod error;

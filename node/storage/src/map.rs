@@ -6,7 +6,7 @@ mod view;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::time::Duration;
 
 use heed::types::Bytes;
@@ -106,6 +106,7 @@ pub(crate) struct Map {
     /// Long read transactions, which do not hold the gate so that nobody queues behind them; -1 while
     /// growing.
     long: AtomicIsize,
+    waits_to_grow: AtomicBool,
     limit: AtomicU64,
     limit_max: u64,
     used: AtomicU64,
@@ -176,6 +177,7 @@ impl Map {
             patience: Patience::default(),
             gate: RwLock::new(()),
             long: AtomicIsize::new(0),
+            waits_to_grow: AtomicBool::new(false),
             limit: AtomicU64::new(limit.max(used.min(size.max_bytes))),
             limit_max: size.max_bytes,
             used: AtomicU64::new(used),
@@ -251,10 +253,28 @@ impl Map {
         self.patience.lose();
     }
 
+    /// Whether the node is about to stop.
+    pub fn has_lost_patience(&self) -> bool {
+        self.patience.is_lost()
+    }
+
+    /// Whether a transaction waits for room, or for long readers to end.
+    pub fn is_held_up(&self) -> bool {
+        self.patience.is_waiting() || self.waits_to_grow.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of the file up to the last page that was ever used.
+    pub fn file_bytes(&self) -> u64 {
+        let _map_stays = self.gate.read_recursive();
+        self.claimed_bytes()
+    }
+
     async fn grow<G>(&self, runner: &dyn DiskRunner, alone: impl Fn() -> G) -> Result<(), Error> {
         while self.long.compare_exchange(0, -1, Ordering::AcqRel, Ordering::Acquire).is_err() {
+            self.waits_to_grow.store(true, Ordering::Relaxed);
             runner.pause(GROW_PAUSE).await;
         }
+        self.waits_to_grow.store(false, Ordering::Relaxed);
         let limit = self.limit.load(Ordering::Relaxed).saturating_mul(2).clamp(1 << 16, self.limit_max);
         let result = {
             let _alone = (alone(), self.gate.write());

@@ -25,7 +25,7 @@ impl Patience {
     /// # Errors
     /// [`Error::Closed`] once it is [`lost`](Patience::lose).
     pub async fn wait(&self, runner: &dyn DiskRunner, path: &Path, what: &str) -> Result<(), Error> {
-        if self.lost.load(Ordering::Relaxed) {
+        if self.is_lost() {
             return Err(Error::Closed);
         }
         if !self.waiting.swap(true, Ordering::Relaxed) {
@@ -46,6 +46,11 @@ impl Patience {
     /// Whether a write waits.
     pub fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Relaxed)
+    }
+
+    /// Whether it was [lost](Patience::lose).
+    pub fn is_lost(&self) -> bool {
+        self.lost.load(Ordering::Relaxed)
     }
 
     /// From now on nobody waits for room: what finds none was not written, and whoever asked is told that the

@@ -180,3 +180,7 @@ const _: () = assert!(BODY_BYTES_MAX < PUBLISH_BYTES_MAX);
 const _: () = assert!(DEATHS_IN_COMPANY < DEATHS_MIN && DEATHS_MIN <= DEATHS_DEFAULT);
 const _: () = assert!(LEASE_MS_MIN <= LEASE_MS_DEFAULT && LEASE_MS_DEFAULT <= LEASE_MS_MAX);
 const _: () = assert!(BACKOFF_FIRST_MS_DEFAULT <= BACKOFF_LAST_MS_DEFAULT);
+
+/// The lowest rate of a backup, a scrub or a snapshot, in bytes a second: below it, whoever waits would take
+/// the work for stalled.
+pub const RATE_MIN: u64 = 64 << 10;

@@ -92,6 +92,12 @@ bugs! {
     SwitchWithoutSync = "switch-without-sync", "P1";
     /// A snapshot takes the place of the state before its last rows are written.
     SwitchBeforeRows = "switch-before-rows", "P10";
+    /// A compacted state takes the place of the former one before it is synced.
+    CompactionWithoutSync = "compaction-without-sync", "P1";
+    /// A compacted state does not know which records of the log its rows need.
+    CompactionForgetsLog = "compaction-forgets-log", "P9";
+    /// A backup is made of what was flushed, without what was acknowledged since.
+    BackupOfFlushed = "backup-of-flushed", "P14";
 
     // The replicas.
     /// Reads trust the leader's lease instead of asking a majority.

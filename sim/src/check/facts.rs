@@ -200,6 +200,7 @@ impl Facts {
             | Verb::Detach(_)
             | Verb::Tick(_)
             | Verb::GiveNodeIds(_)
+            | Verb::BeginEpoch(_)
             | Verb::PutUser(_)
             | Verb::PutNamespace(_)
             | Verb::Note(_)

@@ -8,6 +8,7 @@
 //! no schedule publishes twice for one time (`scheduled`), and no copy of a queue has a message twice or
 //! without those before it (`copied`).
 
+mod backups;
 mod blackbox;
 mod bounds;
 mod convergence;
@@ -173,6 +174,7 @@ impl Checker {
                 let handed = handed::check(&past, &self.log, &self.replay.facts, &mut self.report);
                 self.by_check.insert("handed-over".to_owned(), handed);
             }
+            self.by_check.insert("backup".to_owned(), backups::check(events, &self.log, &mut self.report));
             blackbox::check(&past, &mut self.report);
             self.shortages.check(events, &mut self.report);
             self.by_check.append(&mut judged::by_check(&past));

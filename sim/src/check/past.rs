@@ -314,6 +314,8 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
         | Call::Members
         | Call::RemoveMember { .. }
         | Call::TransferLeader
+        | Call::Backup
+        | Call::Upkeep { .. }
         | Call::Drain { .. }
         | Call::Status
         | Call::Version

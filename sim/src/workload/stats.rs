@@ -95,6 +95,8 @@ fn verb(call: &Call) -> &'static str {
         Call::RaiseVersion => "raise_version",
         Call::RemoveMember { .. } => "remove_member",
         Call::TransferLeader => "transfer_leader",
+        Call::Backup => "backup",
+        Call::Upkeep { .. } => "upkeep",
         Call::Drain { .. } => "drain",
         Call::Manage { verb, .. } => verb,
     }

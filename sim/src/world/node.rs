@@ -465,6 +465,7 @@ impl NodeHost {
                 on_fatal_gate.abort();
             }),
             traces: None,
+            first_backup: None,
             versions: self.program.get(),
         };
         (config, parts)

@@ -207,6 +207,28 @@ impl Cluster {
         self.nodes.iter_mut().for_each(Node::reap);
     }
 
+    /// All nodes are lost, with their disks.
+    pub fn destroy(&mut self) {
+        self.kill_all();
+        self.nodes.iter().for_each(|node| std::fs::remove_dir_all(&node.data_dir).expect("it is removed"));
+    }
+
+    /// Starts all nodes, and waits until each of them votes.
+    pub fn start_all(&mut self) {
+        self.nodes.iter_mut().for_each(Node::start);
+        self.nodes.iter_mut().for_each(Node::wait_ready);
+        until("a vote for every node", s(60), || {
+            let voters =
+                self.status().into_iter().filter(|one| ["leader", "follower"].contains(&one.role.as_str()));
+            (voters.count() == self.nodes.len()).then_some(())
+        });
+    }
+
+    /// The path of something in its directory.
+    pub fn path(&self, name: &str) -> String {
+        self.dir().join(name).display().to_string()
+    }
+
     /// Starts a node again and waits until it is a member that takes part.
     pub fn restart(&mut self, index: usize) {
         self.nodes[index].start();

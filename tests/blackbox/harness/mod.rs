@@ -12,6 +12,8 @@ pub mod pages;
 pub mod ports;
 mod postgres;
 mod process;
+pub mod python;
+mod s3;
 mod terminal;
 mod tree;
 pub mod wire;
@@ -22,6 +24,7 @@ pub use dev::Dev;
 pub use disk::{SmallVolume, Stall};
 pub use postgres::Postgres;
 pub use process::Node;
+pub use s3::S3;
 pub use terminal::Terminal;
 pub use tree::{Page, pages, pages_with};
 

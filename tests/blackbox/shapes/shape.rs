@@ -15,6 +15,7 @@ const QUOTAS: &str = "queues:number subscriptions:number consumers:number bytes:
                       connections:number";
 const TOKEN: &str = "name:text expires_at?:time";
 const GRANT: &str = "namespace:text resource:text pattern:text permissions:list-text";
+const INSPECTED: &str = "namespace:text queue:text name:text length:number parked:number bytes:number";
 const PERCENTILES: &str = "p50:number p99:number p999:number max:number";
 
 /// Keys with their types.
@@ -82,6 +83,7 @@ fn is(value: &Value, kind: &str) -> bool {
         "@token" => Shape::read(TOKEN).problems(value).is_empty(),
         "@grants" => is(value, "list-@grant"),
         "@grant" => Shape::read(GRANT).problems(value).is_empty(),
+        "@inspected" => Shape::read(INSPECTED).problems(value).is_empty(),
         "@percentiles" => Shape::read(PERCENTILES).problems(value).is_empty(),
         other => panic!("{other} is no type"),
     }

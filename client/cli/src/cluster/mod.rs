@@ -4,6 +4,8 @@ pub(super) mod quorum;
 mod recover;
 mod shrink;
 mod status;
+mod upgrade;
+mod upkeep;
 mod version;
 
 use serde_json::json;
@@ -114,6 +116,19 @@ Examples:
 "
     )]
     Recover(recover::Verb),
+    /// Write a backup of everything that is acknowledged, while the cluster runs.
+    #[cfg(feature = "node")]
+    Backup(crate::backup::make::Args),
+    /// Make the first node of a new cluster from a backup.
+    #[cfg(feature = "node")]
+    Restore(crate::backup::restore::Args),
+    /// Return free pages of the state to the file system.
+    Compact(upkeep::Compact),
+    /// Read and check everything on the disks. A member that finds damage ends.
+    Scrub(upkeep::Scrub),
+    /// How far a rolling upgrade is, and its last step.
+    #[command(subcommand, after_help = upgrade::EXAMPLES)]
+    Upgrade(upgrade::Verb),
     /// Which versions of the replicated data the members' programs read, and which one is active.
     #[command(after_help = "\
 Examples:
@@ -163,6 +178,13 @@ pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
             }
         }
         Verb::Recover(verb) => recover::run(verb).await,
+        #[cfg(feature = "node")]
+        Verb::Backup(args) => Box::pin(crate::backup::make::run(args)).await,
+        #[cfg(feature = "node")]
+        Verb::Restore(args) => Box::pin(crate::backup::restore::run(args)).await,
+        Verb::Compact(args) => upkeep::compact(args).await,
+        Verb::Scrub(args) => upkeep::scrub(args).await,
+        Verb::Upgrade(verb) => upgrade::run(verb).await,
         Verb::Shrink { to, options } => shrink::run(to, &options).await,
         Verb::Remove { name, options } => {
             options.client()?.cluster().remove(&name).await?;

@@ -40,7 +40,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
         None | Some(0) => {}
         Some(times) => frame.line(&format!(
-            "data may have been lost: {} the cluster went on without most of its members; `quorate audit` says when",
+            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says when",
             if times == 1 { "once".to_owned() } else { format!("{times} times") }
         ))?,
     }
@@ -162,6 +162,8 @@ fn to_json(replica: &ReplicaStatus) -> Value {
         "drained": told(replica.drained.into()),
         "clock_ahead_ms": told(replica.clock_ahead_ms.into()),
         "data_loss_epoch": told(replica.data_loss_epoch.into()),
+        "state_bytes": told(replica.state_bytes.into()),
+        "state_free_bytes": told(replica.state_free_bytes.into()),
     })
 }
 

@@ -6,4 +6,5 @@ mod secured;
 pub(super) mod serve;
 mod settings;
 mod stop;
+mod systemd;
 mod traces;

@@ -12,12 +12,14 @@ use quorate_node::{Components, Config, Node, StartError, pod};
 use quorate_raft::Ending;
 use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::log;
 use super::settings::{self, Settings};
 use super::stop::{NodeStop, end_in_time};
 use super::traces::Collector;
+use super::{log, systemd};
 use crate::Failure;
+use crate::backup::schedule::Schedule;
 use crate::output::print_line;
 
 /// Exit code of a node that is no member any more: starting it again does not help.
@@ -114,6 +116,28 @@ pub struct Args {
     /// least 500ms [default: 5s]
     #[arg(long, value_name = "DURATION")]
     log_stall_after: Option<String>,
+    /// Most bytes a second of a snapshot for a member that catches up, 1MiB or more; 0: no limit [default: 0]
+    #[arg(long, value_name = "SIZE")]
+    snapshot_rate: Option<String>,
+    /// The leader has a member compacted whose state has more free pages than this, and than it uses;
+    /// 0: never [default: 0]
+    #[arg(long, value_name = "SIZE")]
+    compact_above: Option<String>,
+    /// The leader writes backups into this directory, or below s3://BUCKET/FOLDER [default: none]
+    #[arg(long, value_name = "DIR|URL")]
+    backup_to: Option<String>,
+    /// Time from one of them to the next, 1s or more [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    backup_every: Option<String>,
+    /// How many of them are kept; 0: all [default: 24]
+    #[arg(long, value_name = "N")]
+    backup_keep: Option<String>,
+    /// Most bytes a second of one of them, 64KiB or more; 0: no limit [default: 64MiB]
+    #[arg(long, value_name = "SIZE")]
+    backup_rate: Option<String>,
+    /// A cluster begins with this backup if all nodes of --bootstrap are new; otherwise it is not looked at
+    #[arg(long, value_name = "FILE|URL")]
+    restore_from: Option<String>,
     /// The node's certificate, for clients and other nodes. It has the name quorate://CLUSTER/node/NAME:
     /// `quorate tls issue` makes one. Files are read again when they change
     #[arg(long, value_name = "FILE")]
@@ -187,6 +211,13 @@ impl Args {
             ("heartbeat", &self.heartbeat),
             ("election-timeout", &self.election_timeout),
             ("log-stall-after", &self.log_stall_after),
+            ("snapshot-rate", &self.snapshot_rate),
+            ("compact-above", &self.compact_above),
+            ("backup-to", &self.backup_to),
+            ("backup-every", &self.backup_every),
+            ("backup-keep", &self.backup_keep),
+            ("backup-rate", &self.backup_rate),
+            ("restore-from", &self.restore_from),
             ("tls-cert", &self.tls_cert),
             ("tls-key", &self.tls_key),
             ("tls-client-ca", &self.tls_client_ca),
@@ -213,6 +244,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         return print_line(settings.print().trim_end());
     }
     let mut config = settings.config().map_err(wrong)?;
+    let backups = settings.backups().map_err(wrong)?;
+    let first_backup = settings.place("restore-from").map_err(wrong)?;
     let collector = settings.otlp_endpoint().map(|endpoint| Collector::at(endpoint, &config.name));
     let collector = collector.transpose().map_err(|e| wrong(e.into()))?.map(Arc::new);
     let levels = log::to_stderr(settings.log().map_err(wrong)?);
@@ -227,11 +260,13 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         Err(e) => tracing::warn!("SIGHUP: the levels of the log stay as they are: {e}"),
     })?;
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
-    let parts = Components { traces, ..Components::system() };
+    let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
+    let parts = Components { traces, first_backup, ..Components::system() };
+    let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, &stop).await?;
+        let ended = serve(&config, &parts, backups.clone(), &stop).await?;
         let Err(Ending::Recovers { .. }) = &ended else { break ended };
-        once_let_go(|| quorate_node::recover(&config, &parts)).await?;
+        once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is the only member now, with the log that it had");
     };
     if let Some(collector) = collector {
@@ -246,24 +281,34 @@ pub async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Runs the node until it is to stop, or cannot go on.
-async fn serve(config: &Config, parts: &Components, stop: &NodeStop) -> Result<Result<(), Ending>, Failure> {
+async fn serve(
+    config: &Config,
+    parts: &Components,
+    backups: Option<Schedule>,
+    stop: &NodeStop,
+) -> Result<Result<(), Ending>, Failure> {
     let node = tokio::select! {
         biased;
         () = stop.asked() => return Ok(Ok(())),
         started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
     };
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
+    systemd::ready();
+    let backups = backups.map(|backups| backups.run(node.service().clone(), node.shard().clone()));
+    let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups)));
     let ended = tokio::select! {
         biased;
         () = stop.asked() => Ok(()),
         why = node.shard().replica.ended() => Err(why),
     };
+    drop(backups);
     // Whoever is to go on needs the time to close its files.
     if matches!(&ended, Err(why) if !matches!(why, Ending::Recovers { .. })) {
         end_in_time();
     }
     tracing::info!("stopping");
     if ended.is_ok() {
+        systemd::stopping();
         node.drain().await;
     }
     node.shutdown().await;

@@ -10,12 +10,14 @@ use quorate_node::service::access::jwt::{Issuer, Keys};
 use quorate_tls::Identity;
 
 use super::log::{self, Log};
+use crate::backup::place::Place;
+use crate::backup::schedule::Schedule;
 
 /// Length of the shortest first token, in bytes: what is shorter could be guessed.
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-const KEYS: [&str; 33] = [
+const KEYS: [&str; 40] = [
     "name",
     "data-dir",
     "client-addr",
@@ -37,6 +39,13 @@ const KEYS: [&str; 33] = [
     "heartbeat",
     "election-timeout",
     "log-stall-after",
+    "snapshot-rate",
+    "compact-above",
+    "backup-to",
+    "backup-every",
+    "backup-keep",
+    "backup-rate",
+    "restore-from",
     "tls-cert",
     "tls-key",
     "tls-client-ca",
@@ -176,6 +185,8 @@ impl Settings {
         if let Some(value) = text("log-stall-after") {
             config.raft.log_stall_after = Duration::from_millis(millis("log-stall-after", value)?);
         }
+        config.raft.snapshot_bytes_per_second = size("snapshot-rate", self.text("snapshot-rate"))?;
+        config.compact_above_bytes = size("compact-above", self.text("compact-above"))?;
         config.check()?;
         Ok(config)
     }
@@ -187,8 +198,33 @@ impl Settings {
 
     /// What is logged, and how.
     pub fn log(&self) -> Result<Log, Error> {
-        let text = |key: &'static str| self.0.get(key).map_or("", |(value, _)| value.as_str());
-        Ok(Log { levels: log::levels(text("log"))?, is_json: log::is_json(text("log-format"))? })
+        Ok(Log { levels: log::levels(self.text("log"))?, is_json: log::is_json(self.text("log-format"))? })
+    }
+
+    /// The backups that the node makes by itself, if any.
+    pub fn backups(&self) -> Result<Option<Schedule>, Error> {
+        let every = Duration::from_millis(millis("backup-every", self.text("backup-every"))?);
+        if every.as_secs() == 0 {
+            return Err(Invalid { key: "backup-every", problem: "must be 1s or more".into() }.into());
+        }
+        let keep = number("backup-keep", self.text("backup-keep"))?;
+        let rate = crate::units::rate(self.text("backup-rate"));
+        let bytes_per_second = rate.map_err(|problem| Invalid { key: "backup-rate", problem })?;
+        Ok(self.place("backup-to")?.map(|folder| Schedule { folder, every, keep, bytes_per_second }))
+    }
+
+    /// Where a setting has backups, if it is given.
+    pub fn place(&self, key: &'static str) -> Result<Option<Place>, Error> {
+        match self.text(key) {
+            "" => Ok(None),
+            "-" => Err(Invalid { key, problem: "must be a path or s3://BUCKET/KEY".into() }.into()),
+            text => Ok(Some(text.parse().map_err(|problem| Invalid { key, problem })?)),
+        }
+    }
+
+    /// Empty if it is not given and has no default.
+    fn text(&self, key: &'static str) -> &str {
+        self.0.get(key).map_or("", |(value, _)| value.as_str())
     }
 
     fn is_on(&self, key: &'static str) -> Result<bool, Invalid> {
@@ -289,6 +325,11 @@ fn default(key: &str) -> Option<String> {
         "heartbeat" => Some(format!("{}ms", config.raft.heartbeat_ms)),
         "election-timeout" => Some(format!("{}ms", config.raft.election_ms_max)),
         "log-stall-after" => Some(format!("{}s", config.raft.log_stall_after.as_secs())),
+        "snapshot-rate" => Some(config.raft.snapshot_bytes_per_second.to_string()),
+        "compact-above" => Some(config.compact_above_bytes.to_string()),
+        "backup-every" => Some("1h".into()),
+        "backup-keep" => Some("24".into()),
+        "backup-rate" => Some("64MiB".into()),
         "log" => Some("info".into()),
         "log-format" => Some("text".into()),
         _ => None,
@@ -332,7 +373,7 @@ fn is_switch(key: &str) -> bool {
 
 /// Whether a setting may be a plain number: of things, or of bytes.
 fn is_counted(key: &str) -> bool {
-    ["-max", "-reserve", "-per-second"].iter().any(|end| key.ends_with(end))
+    ["-max", "-reserve", "-per-second", "-rate", "-above", "-keep"].iter().any(|end| key.ends_with(end))
 }
 
 /// `n1=host:7401,n2=host:7401`.

@@ -11,6 +11,22 @@ use super::{Fake, status};
 
 #[tonic::async_trait]
 impl Cluster for Fake {
+    type BackupStream = tokio_stream::Iter<std::array::IntoIter<Result<v1::BackupResponse, Status>, 2>>;
+
+    /// It stops half way.
+    async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
+        let first = v1::BackupResponse { data: "first".into() };
+        Ok(Response::new(tokio_stream::iter([Ok(first), Err(status("SHUTTING_DOWN", &[]))])))
+    }
+
+    async fn compact(&self, _: Request<v1::CompactRequest>) -> Result<Response<v1::CompactResponse>, Status> {
+        Ok(Response::new(v1::CompactResponse { done: true, freed_bytes: 0 }))
+    }
+
+    async fn scrub(&self, _: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
+        Ok(Response::new(v1::ScrubResponse { done: true, checked_bytes: 0 }))
+    }
+
     async fn members(&self, _: Request<v1::MembersRequest>) -> Result<Response<v1::MembersResponse>, Status> {
         if self.state.lock().silent {
             std::future::pending::<()>().await;

@@ -121,7 +121,7 @@ impl Sub {
     }
 
     fn give(&mut self, position: u64, consumer: u64, now_ms: u64, effects: &mut Vec<Effect>) {
-        self.last_token += 1;
+        self.last_token = (self.last_token + 1).max(self.numbers_from);
         let (token, deadline_ms) = (self.last_token, now_ms.saturating_add(self.settings.lease_ms));
         self.row_mut(position).at = At::Leased { consumer, token, deadline_ms };
         self.trace(position, EventKind::Leased, "");

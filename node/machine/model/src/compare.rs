@@ -15,7 +15,7 @@ use quorate_machine::store::Read;
 use quorate_machine::tables::{EventKind, Table};
 
 use crate::event::Event;
-use crate::naive::{At, Known, Naive, Queue, Sub};
+use crate::naive::{Known, Naive, Queue, Sub};
 use crate::namespaces::{Held, parts};
 use crate::view;
 
@@ -71,8 +71,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     let (given, expected) = (applied.next_deadline_ms, view::next_deadline(naive));
     let is_at_once = given.is_some_and(|due_ms| due_ms <= naive.now_ms);
     let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
-    let is_behind =
-        subs.any(|sub| !sub.following.is_empty() || sub.rows.last().is_some_and(|row| row.at == At::Unseen));
+    let is_behind = subs.any(|sub| !sub.following.is_empty() || sub.is_behind());
     let left = [
         (naive.unswept, "of what was deleted"),
         (!naive.ending.is_empty(), "of consumers that end"),

@@ -25,6 +25,7 @@ pub mod naive;
 pub mod namespaces;
 mod order;
 pub mod parked;
+mod producer;
 mod publish;
 mod queues;
 mod retain;

@@ -9,13 +9,14 @@ use quorate_machine::command::{
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::message;
 use quorate_machine::read::Counts;
-use quorate_machine::reply::{Refusal, Transacted};
+use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Failure;
 use quorate_machine::work::Step;
 
 use crate::event::Event;
 use crate::given_up::{GivenUp, Unsent};
 use crate::job::Job;
+pub use crate::producer::Producer;
 
 /// Where a message stands in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -64,6 +65,8 @@ pub struct Message {
     pub ttl_ms: u64,
     /// No tick has passed over its expiry yet.
     pub expiry_is_ahead: bool,
+    /// It was never published: its position may have been that of a message which was lost.
+    pub is_lost: bool,
 }
 
 /// What positions and tokens of a name go on from.
@@ -146,6 +149,8 @@ pub struct Sub {
     pub parked_keys: BTreeSet<Bytes>,
     /// Of the last lease.
     pub last_token: u64,
+    /// Tokens go on from here, if they have not come that far.
+    pub numbers_from: u64,
     /// The consumer that got something last in a round.
     pub served_last: u64,
     /// Consumers that have not followed since it was moved, with the leases that they have not lost yet, in
@@ -178,6 +183,8 @@ pub struct Queue {
     pub last_token: u64,
     /// The message at position p is at index p - 1 - before.
     pub messages: Vec<Message>,
+    /// Positions and tokens go on from here, if they have not come that far.
+    pub numbers_from: u64,
     /// Those that are stored.
     pub batches: Vec<Together>,
     /// By name.
@@ -218,35 +225,6 @@ pub struct Consumer {
     pub away: Away,
     /// For people.
     pub label: String,
-}
-
-/// A producer session.
-#[derive(Clone, Debug, Default)]
-pub struct Producer {
-    /// Id of its namespace.
-    pub namespace: u32,
-    /// Its name.
-    pub name: String,
-    /// Who opened it last.
-    pub holder: Bytes,
-    /// Counts its openings.
-    pub epoch: u64,
-    /// The last sequence number.
-    pub last_seq: u64,
-    /// Receipts up to here are with the producer.
-    pub acked_seq: u64,
-    /// How long it is remembered without use.
-    pub ttl_ms: u64,
-    /// When it was used last.
-    pub used_at_ms: u64,
-    /// When a tick looks whether it is idle.
-    pub look_at_ms: u64,
-    /// Sequence number to queue and position, of everything it ever published.
-    pub receipts: BTreeMap<u64, (u64, u64)>,
-    /// Receipts of transactions up to here are with the producer.
-    pub transactions_acked: u64,
-    /// By their numbers, all that it ever carried out.
-    pub transactions: BTreeMap<u64, Transacted>,
 }
 
 /// A user.
@@ -349,6 +327,8 @@ pub struct Naive {
     pub(crate) raised_to: u32,
     /// How often the cluster went on without most of its members.
     pub(crate) data_loss_epoch: u64,
+    /// No position, token or version below this is given out any more.
+    pub(crate) numbers_from: u64,
 }
 
 pub(crate) fn invalid(field: &'static str) -> Refusal {
@@ -377,6 +357,11 @@ impl Sub {
     /// The messages that may be anything but done.
     pub fn open(&self) -> impl Iterator<Item = &Row> {
         self.rows[self.done_up_to..].iter()
+    }
+
+    /// Whether it has not looked at every message.
+    pub fn is_behind(&self) -> bool {
+        self.open().any(|row| row.at == At::Unseen)
     }
 
     pub(crate) fn open_mut(&mut self) -> impl Iterator<Item = &mut Row> {
@@ -431,6 +416,11 @@ impl Queue {
     /// The position of the next message.
     pub fn next_position(&self) -> u64 {
         self.before + self.messages.len() as u64 + 1
+    }
+
+    /// The position that the next message gets.
+    pub fn next_given(&self) -> u64 {
+        self.next_position().max(self.numbers_from)
     }
 
     /// The positions of all its messages.

@@ -257,7 +257,7 @@ impl Queue {
         let (mut known, mut new): (Vec<Option<u64>>, Vec<String>) = (Vec::new(), Vec::new());
         for bytes in messages {
             let id = message::Message::decode(bytes.clone()).unwrap_or_default().id;
-            let with_these = new.iter().position(|one| *one == id).map(|at| self.next_position() + at as u64);
+            let with_these = new.iter().position(|one| *one == id).map(|at| self.next_given() + at as u64);
             let at = with_these.or_else(|| self.find_id(&id)).filter(|_| !id.is_empty());
             if at.is_none() {
                 new.push(id);
@@ -285,15 +285,28 @@ impl Queue {
         }
     }
 
+    /// Positions that may have been given out before data was lost have no message.
+    fn skip_lost(&mut self) {
+        while self.next_position() < self.next_given() {
+            let (published_at_ms, due_ms, ttl_ms, bytes) = (0, 0, 0, Bytes::new());
+            let (content, expiry_is_ahead, is_lost) = (message::Message::default(), false, true);
+            let lost = Message { published_at_ms, bytes, content, due_ms, ttl_ms, expiry_is_ahead, is_lost };
+            self.subs.values_mut().for_each(|sub| sub.note_new(&lost));
+            self.messages.push(lost);
+        }
+    }
+
     /// A message is published, and every subscription looks at it. Returns its position.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
         let due_ms = now_ms.saturating_add(content.delay_ms).max(content.deliver_at_ms);
         let ttl_ms = if content.ttl_ms == 0 { self.settings.ttl_ms } else { content.ttl_ms };
         let expiry_is_ahead = ttl_ms > 0;
-        let message = Message { published_at_ms: now_ms, bytes, content, due_ms, ttl_ms, expiry_is_ahead };
+        let (published_at_ms, is_lost) = (now_ms, false);
+        let message = Message { published_at_ms, bytes, content, due_ms, ttl_ms, expiry_is_ahead, is_lost };
+        self.skip_lost();
         for sub in self.subs.values_mut() {
-            let is_behind = sub.rows.last().is_some_and(|row| row.at == At::Unseen);
+            let is_behind = sub.is_behind();
             sub.note_new(&message);
             if !is_behind {
                 sub.look(&message, sub.before + sub.rows.len() as u64, true, now_ms);

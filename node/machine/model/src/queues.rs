@@ -53,6 +53,7 @@ impl Naive {
             created_at_ms: now_ms,
             before: begin.position,
             last_token: begin.token,
+            numbers_from: self.numbers_from,
             messages: Vec::new(),
             batches: Vec::new(),
             subs: BTreeMap::new(),

@@ -49,7 +49,8 @@ impl Queue {
         let Retain { bytes, count, .. } = self.settings.retain;
         let after = self.messages_from(batch.end);
         let bytes_after = || after.iter().map(|message| message.bytes.len() as u64).sum::<u64>();
-        count > 0 && after.len() as u64 >= count
+        let published = || after.iter().filter(|message| !message.is_lost).count() as u64;
+        count > 0 && published() >= count
             || bytes > 0 && bytes_after() >= bytes
             || self.too_old_ms(batch).is_some_and(|too_old_ms| too_old_ms <= time_ms)
     }

@@ -140,7 +140,7 @@ impl Naive {
     /// Whether a subscription has not looked at everything.
     fn is_behind(&self) -> bool {
         let mut subs = self.queues.values().flat_map(|queue| queue.subs.values());
-        subs.any(|sub| sub.rows.last().is_some_and(|row| row.at == At::Unseen))
+        subs.any(|sub| sub.is_behind())
     }
 
     /// Does what is due within a step. Returns how much of it is over.
@@ -185,7 +185,8 @@ impl Naive {
         let next = sub.open().find(|row| row.at == At::Unseen).map(|row| row.position);
         queue.look_up_to(&mut sub, step.end, now_ms);
         queue.subs.insert(name, sub);
-        if next.is_some_and(|next| next != step.first) {
+        let is_first = |next| (step.first..next).all(|between| queue.message(between).is_lost);
+        if next.is_some_and(|next| next < step.first || !is_first(next)) {
             self.complain(format!("{step:?}, and {next:?} is the first that it has not looked at"));
         }
     }

@@ -198,7 +198,7 @@ impl Naive {
     fn put(&mut self, namespace: &str, put: &Put) -> Result<u64, Refusal> {
         fields::put(put)?;
         let mut space = self.space(namespace)?;
-        space.last_version += 1;
+        space.last_version = (space.last_version + 1).max(self.numbers_from);
         self.set_space(namespace, space);
         let path = path(namespace, &put.key);
         let expires_ms = (put.ttl_ms > 0).then(|| self.now_ms + put.ttl_ms);

@@ -1,6 +1,6 @@
 //! Which command is carried out where.
 
-use quorate_machine::command::{Act, Batch, Verb};
+use quorate_machine::command::{Batch, Verb};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::work::Step;
 
@@ -61,8 +61,9 @@ impl Naive {
             Verb::Tick(_) => self.tick(),
             Verb::PutUser(command) => self.put_user(command),
             Verb::PutNamespace(command) => self.put_namespace(command),
-            Verb::Note(note) => {
-                self.data_loss_epoch += u64::from(note.act() == Act::RecoverCluster && note.done);
+            Verb::Note(_) => Ok(Reply::Done),
+            Verb::BeginEpoch(command) => {
+                self.begin_epoch(command.numbers_from);
                 Ok(Reply::Done)
             }
             Verb::GiveNodeIds(command) => self.give_node_ids(command.above, command.count),
@@ -92,6 +93,19 @@ impl Naive {
         let queue = self.queues.values_mut().find(|row| row.id == queue);
         let sub = queue.and_then(|queue| queue.subs.values_mut().find(|row| row.id == sub));
         sub.expect("consumers end with their subscription")
+    }
+
+    /// Data was lost: what may have been given out is not given out again.
+    fn begin_epoch(&mut self, from: u64) {
+        self.data_loss_epoch += 1;
+        self.numbers_from = self.numbers_from.max(from);
+        let from = self.numbers_from;
+        self.last_producer = self.last_producer.max(from.saturating_sub(1));
+        self.last_consumer = self.last_consumer.max(from.saturating_sub(1));
+        for queue in self.queues.values_mut() {
+            queue.numbers_from = from;
+            queue.subs.values_mut().for_each(|sub| sub.numbers_from = from);
+        }
     }
 
     fn give_node_ids(&mut self, above: u64, count: u64) -> Outcome {

@@ -122,6 +122,7 @@ pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
         bytes: left().map(|row| message(row).bytes.len() as u64).sum(),
         first_position: left().next().map_or(0, |row| row.position),
         last_position: queue.next_position() - 1,
+        published: queue.before + queue.messages.iter().filter(|message| !message.is_lost).count() as u64,
         oldest_age_ms: left().next().map_or(0, |row| naive.now_ms - message(row).published_at_ms),
         consumers: naive.consumers.values().filter(|row| (row.queue, row.sub) == (queue.id, sub.id)).count()
             as u32,

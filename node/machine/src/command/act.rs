@@ -98,4 +98,8 @@ pub enum Act {
     RaiseVersion = 21,
     /// A member went on alone after most of the others were lost.
     RecoverCluster = 22,
+    /// A backup was begun.
+    BackUpCluster = 23,
+    /// This cluster was made from a backup.
+    RestoreCluster = 24,
 }

@@ -76,7 +76,7 @@ pub struct Command {
     /// What to do. A batch with a verb that is not known cannot be read.
     #[prost(
         oneof = "Verb",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub verb: Option<Verb>,
     /// Who asked for it; none: the leader itself.
@@ -165,6 +165,9 @@ pub enum Verb {
     /// Records an act that was done otherwise.
     #[prost(message, tag = "25")]
     Note(Note),
+    /// Goes on after data was lost.
+    #[prost(message, tag = "26")]
+    BeginEpoch(BeginEpoch),
 }
 
 /// See [`Verb::Tick`].
@@ -180,6 +183,15 @@ pub struct GiveNodeIds {
     /// How many; with 0 only `above` is noted.
     #[prost(uint64, tag = "2")]
     pub count: u64,
+}
+
+/// See [`Verb::BeginEpoch`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct BeginEpoch {
+    /// Positions, tokens, versions of keys and ids of sessions are at least this from then on: above all that
+    /// the lost part may have given out.
+    #[prost(uint64, tag = "1")]
+    pub numbers_from: u64,
 }
 
 /// See [`Verb::RaiseVersion`].

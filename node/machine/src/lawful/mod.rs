@@ -43,6 +43,7 @@ pub fn lawful(verb: &Verb) -> Result<(), Refusal> {
         | Verb::Detach(_)
         | Verb::Tick(_)
         | Verb::GiveNodeIds(_)
+        | Verb::BeginEpoch(_)
         | Verb::RaiseVersion(_) => Ok(()),
         Verb::Publish(command) => messages::publish(command),
         Verb::Attach(command) => attach(command),

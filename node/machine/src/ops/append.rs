@@ -17,6 +17,7 @@ use crate::store::{Store, StoreError};
 use crate::subs::chunks::{expiries, note_expiry};
 use crate::subs::look::look_at_new;
 use crate::subs::room::{check_room, make_room};
+use crate::subs::skip::skip_lost;
 use crate::subs::{retain, sweep, trace};
 use crate::tables::chunk::{Chunk, Columns};
 use crate::tables::hash::{hash_of, id_of, lane_of};
@@ -174,6 +175,7 @@ pub(super) fn write<S: Store>(
 ) -> Result<(u64, Vec<u64>), StoreError> {
     let published_at_ms = if planted(Bug::NondeterministicApply) { local_clock_ms() } else { tx.now_ms };
     let Messages { lengths, bytes, producer, .. } = messages;
+    skip_lost(tx, id)?;
     let all = (tx.queue(id)?.next_position, lengths.len() as u64);
     trace::note_all(tx, id, all, EventKind::Published, producer)?;
     tx.namespace(id.namespace)?.bytes += bytes.len() as u64;

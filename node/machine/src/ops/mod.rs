@@ -3,6 +3,7 @@
 
 mod append;
 mod attach;
+mod begin_epoch;
 mod close_producer;
 mod create_queue;
 mod create_sub;
@@ -13,7 +14,6 @@ mod detach;
 mod forward;
 mod garbage;
 mod give_node_ids;
-mod note;
 mod open_producer;
 mod publish;
 mod put;
@@ -32,6 +32,7 @@ mod update_queue;
 mod update_sub;
 
 pub(crate) use attach::{attach, credit_bytes, session_timeout_ms};
+pub(crate) use begin_epoch::begin_epoch;
 pub(crate) use close_producer::close_producer;
 pub(crate) use create_queue::create_queue;
 pub(crate) use create_sub::create_sub;
@@ -41,7 +42,6 @@ pub(crate) use delete_sub::delete_sub;
 pub(crate) use detach::detach;
 pub(crate) use forward::forward;
 pub(crate) use give_node_ids::give_node_ids;
-pub(crate) use note::note;
 pub(crate) use open_producer::{open_producer, ttl_ms};
 pub(crate) use publish::publish;
 pub(crate) use put_namespace::put_namespace;

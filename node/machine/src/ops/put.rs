@@ -28,8 +28,9 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     let name = KvKey::of(&put.key)?;
     let key = key::kv(namespace, name);
     let old: Option<Value> = row::get(&tx.rows, &key)?;
+    let from = tx.numbers_from()?;
     let mut counts = *tx.namespace(namespace)?;
-    counts.last_version += 1;
+    counts.last_version = (counts.last_version + 1).max(from);
     let version = counts.last_version;
     let size = |value: &[u8]| (put.key.len() + value.len()) as u64;
     if let Some(old) = &old {

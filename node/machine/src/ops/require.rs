@@ -39,8 +39,8 @@ pub(super) fn require<S: Store>(
         Some(Condition::LengthBelow(RequireLengthBelow { queue: name, subscription, length })) => {
             let id = queue(tx, name)?;
             let sub = lookup::sub(&tx.rows, id, subscription)?;
-            let tail = tx.queue(id)?.next_position;
-            let found = tx.sub(sub)?.length(tail);
+            let row = tx.queue(id)?.clone();
+            let found = tx.sub(sub)?.length(&row);
             (found >= *length).then_some(Found::Length(found))
         }
         Some(Condition::Held(leases)) => {

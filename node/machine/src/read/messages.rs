@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::error::ReadError;
+use super::numbers::numbers_from;
 use super::rows::queue_row;
 use crate::command::{Start, StartKind};
 use crate::limits::{PEEK_ROWS_MAX, READ_BYTES_MAX};
@@ -70,6 +71,10 @@ pub fn messages(
             return Err(Refusal::Invalid { field: "start", problem: problem.into() }.into());
         }
     };
+    if from > end && from <= numbers_from(store)? {
+        // Whoever asks has read what is lost since: there is nothing yet after it.
+        return Ok(Page { messages: Vec::new(), missing: Vec::new(), from, next: from, end: from });
+    }
     if from > end {
         return Err(Refusal::OutOfRange { position: from, first, next: end }.into());
     }

@@ -32,6 +32,8 @@ pub struct Stat {
     pub first_position: u64,
     /// Of the last message ever published; 0 if there was none.
     pub last_position: u64,
+    /// Messages that were ever published under the queue's name.
+    pub published: u64,
     /// Age of the message at `first_position` by replicated time, in milliseconds.
     pub oldest_age_ms: u64,
     /// Attached consumers.
@@ -77,9 +79,10 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         bytes: queue.bytes_published - sub.bytes_done,
         first_position,
         last_position: queue.next_position - 1,
+        published: queue.published_from(1),
         oldest_age_ms,
         consumers: sub.consumers,
         counts: sub.counts,
-        unseen: queue.next_position - seen_end,
+        unseen: queue.published_from(seen_end),
     })
 }

@@ -418,8 +418,9 @@ fn lease<S: Store>(
 }
 
 fn lease_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, consumer: u64, part: Run) -> Result<Run, StoreError> {
-    let now_ms = tx.now_ms;
+    let (now_ms, from) = (tx.now_ms, tx.numbers_from()?);
     let sub = tx.sub(id)?;
+    sub.next_token = sub.next_token.max(from);
     let first_token = sub.next_token;
     if !(planted(Bug::TokenReused) && part.attempt > 1) {
         sub.next_token += part.count;

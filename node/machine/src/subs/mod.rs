@@ -2,8 +2,8 @@
 //! [`assign`] leases them, [`back`] takes them back, [`park`] sets them aside, [`leave`] lets them go.
 //! [`runs`] keeps where they stand, [`lanes`] the order inside each key; [`room`] and [`retain`] say what has
 //! to leave, and [`sweep`] has what is not retained leave. [`chunks`] are deleted when no subscription needs
-//! them any more. [`trace`] records what became of messages, where a queue asks for it;
-//! [`forward`] notes what is to be forwarded.
+//! them any more. [`skip`] leaves out positions that were lost. [`trace`] records what became of messages,
+//! where a queue asks for it; [`forward`] notes what is to be forwarded.
 
 pub(crate) mod assign;
 pub(crate) mod back;
@@ -21,5 +21,6 @@ pub(crate) mod park;
 pub(crate) mod retain;
 pub(crate) mod room;
 pub(crate) mod runs;
+pub(crate) mod skip;
 pub(crate) mod sweep;
 pub(crate) mod trace;

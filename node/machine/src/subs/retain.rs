@@ -28,7 +28,7 @@ pub(crate) fn keeps<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk)
 /// Whether a chunk is beyond the bounds of size and number, or of age at a time.
 pub(crate) fn is_beyond(queue: &Queue, chunk: &Chunk, time_ms: u64) -> bool {
     let retain = &queue.settings.retain;
-    let messages_after = queue.next_position.saturating_sub(chunk.end());
+    let messages_after = queue.published_from(chunk.end());
     let bytes_to_end = chunk.bytes_before().saturating_add(chunk.bytes(chunk.first, chunk.end()));
     let bytes_after = queue.bytes_published.saturating_sub(bytes_to_end);
     retain.count != 0 && messages_after >= retain.count

@@ -38,7 +38,7 @@ pub(crate) fn refusal_of(
     lengths: &[u32],
     names: impl FnOnce() -> Result<Vec<(String, SubId)>, StoreError>,
 ) -> Result<Option<Refusal>, StoreError> {
-    let size = |(id, sub): &(SubId, Sub)| Size::of(*id, sub, queue.next_position, queue.bytes_published);
+    let size = |(id, sub): &(SubId, Sub)| Size::of(*id, sub, queue);
     let sizes: Vec<Size> = subs.iter().map(size).collect();
     judge(&queue.settings, &sizes, lengths, names)
 }
@@ -128,11 +128,11 @@ struct Size {
 }
 
 impl Size {
-    fn of(id: SubId, sub: &Sub, tail: u64, published: u64) -> Self {
+    fn of(id: SubId, sub: &Sub, queue: &Queue) -> Self {
         Self {
             id,
-            messages: sub.length(tail),
-            bytes: published.saturating_sub(sub.bytes_done),
+            messages: sub.length(queue),
+            bytes: queue.bytes_published.saturating_sub(sub.bytes_done),
             max_lag: sub.settings.max_lag,
             drops: sub.settings.on_lag() == OnFull::DropOldest,
         }
@@ -140,10 +140,9 @@ impl Size {
 }
 
 fn sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Size>, StoreError> {
-    let row = tx.queue(queue)?;
-    let (tail, published) = (row.next_position, row.bytes_published);
-    let ids = row.subs.clone().into_iter().map(|sub| SubId { queue, sub });
-    ids.map(|id| Ok(Size::of(id, tx.sub(id)?, tail, published))).collect()
+    let row = tx.queue(queue)?.clone();
+    let ids = row.subs.iter().map(|sub| SubId { queue, sub: *sub });
+    ids.map(|id| Ok(Size::of(id, tx.sub(id)?, &row))).collect()
 }
 
 /// Drops the oldest messages until so many, of so many bytes, are gone. When the entry is full it stops, but

@@ -36,6 +36,9 @@ pub(crate) struct Ids {
     /// How often the cluster went on without most of its members.
     #[prost(uint64, tag = "9")]
     pub data_loss_epoch: u64,
+    /// No number is given out below this: see [`crate::command::BeginEpoch`].
+    #[prost(uint64, tag = "10")]
+    pub numbers_from: u64,
 }
 
 /// See [`super::Table::Former`].
@@ -110,9 +113,28 @@ pub(crate) struct Queue {
     /// Bytes of the values of its trace.
     #[prost(uint64, tag = "14")]
     pub traced_bytes: u64,
+    /// Positions that no message ever had, ascending: one stretch for each loss of data that it went through.
+    #[prost(message, repeated, tag = "15")]
+    pub skipped: Vec<Skipped>,
+}
+
+/// Positions that were left out.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Skipped {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// The one after the last.
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
 }
 
 impl Queue {
+    /// How many messages were published from a position on.
+    pub(crate) fn published_from(&self, position: u64) -> u64 {
+        let skipped = self.skipped.iter().map(|one| one.to.saturating_sub(one.from.max(position))).sum();
+        self.next_position.saturating_sub(position).saturating_sub(skipped)
+    }
+
     /// The subscription that has a seat.
     pub(crate) fn seated(&self, seat: u32) -> Option<u32> {
         let at = self.seats.iter().position(|one| *one == seat)?;
@@ -268,11 +290,14 @@ impl Sub {
         self.returned.saturating_sub(self.suspects)
     }
 
-    /// Messages that are not done, if the queue ends before `tail`; those that it has not looked at yet
-    /// included.
-    pub(crate) fn length(&self, tail: u64) -> u64 {
-        let in_runs = self.leased + self.returned + self.retrying + self.delayed + self.parked + self.queued;
-        in_runs + tail.saturating_sub(self.cursor)
+    /// Messages that are not done; those that it has not looked at yet included.
+    pub(crate) fn length(&self, queue: &Queue) -> u64 {
+        self.in_runs() + queue.published_from(self.cursor)
+    }
+
+    /// Those that have rows.
+    pub(crate) fn in_runs(&self) -> u64 {
+        self.leased + self.returned + self.retrying + self.delayed + self.parked + self.queued
     }
 
     /// The position after the last that it has looked at, if the queue ends before `tail`.

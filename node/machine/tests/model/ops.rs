@@ -5,8 +5,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::FORMAT_VERSION;
 use quorate_machine::command::{
-    Attach, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Note, OpenProducer, Purge, RaiseVersion,
-    Tick, Verb,
+    Attach, BeginEpoch, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Note, OpenProducer, Purge,
+    RaiseVersion, Tick, Verb,
 };
 use quorate_model::naive::{Naive, Queue, Sub};
 
@@ -54,6 +54,7 @@ pub enum Op {
     PutNamespace(namespaces::Putting),
     GiveNodeIds { above: u64, count: u64 },
     RaiseVersion { to: u32 },
+    BeginEpoch { numbers_from: u64 },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +91,8 @@ pub fn op() -> impl Strategy<Value = Op> {
         1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Op::Note { act, long }),
         6 => namespaces::putting().prop_map(Op::PutNamespace),
         1 => (0u32..=FORMAT_VERSION).prop_map(|to| Op::RaiseVersion { to }),
+        // Now and then below what there is already.
+        1 => (0u64..60).prop_map(|numbers_from| Op::BeginEpoch { numbers_from }),
     ]
 }
 
@@ -274,6 +277,7 @@ impl Op {
             }
             Op::PutNamespace(putting) => putting.resolve(naive),
             Op::Tick => Verb::Tick(Tick {}),
+            Op::BeginEpoch { numbers_from } => Verb::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),
             Op::RaiseVersion { to } => Verb::RaiseVersion(RaiseVersion { to: *to }),
             Op::GiveNodeIds { above, count } => {
                 Verb::GiveNodeIds(GiveNodeIds { above: *above, count: *count })

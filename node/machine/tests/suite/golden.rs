@@ -9,9 +9,9 @@ use crate::common::{Got, attach, holder, publish, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Act, Action, ApiToken, Batch, By, Caller, Cancel, CloseProducer, Command, Condition, CreateQueue,
-    CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Filter, GiveNodeIds, Grant, LeaseRange, Note,
-    OnExhausted, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge, Put,
+    Act, Action, ApiToken, Batch, BeginEpoch, By, Caller, Cancel, CloseProducer, Command, Condition,
+    CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Filter, GiveNodeIds, Grant, LeaseRange,
+    Note, OnExhausted, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge, Put,
     PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, Require, RequireLengthBelow, RequireTail,
     RequireVersion, Reschedule, Resource, Retain, Seek, Selector, Settings, Settle, SettleLease, Start,
     StartKind, TakeParked, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User, Verb,
@@ -121,6 +121,9 @@ fn entries() -> Vec<Bytes> {
     let note = Note { act: Act::RemoveMember.into(), subject: "n9".into(), done: true };
     let noted = Command { by, ..Command::from(Verb::Note(note)) };
     entries.push(Batch::new(1_014, vec![asked, noted]).encode());
+    let begun = Verb::BeginEpoch(BeginEpoch { numbers_from: 1_000 });
+    let after = Verb::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
+    entries.push(Batch::new(1_015, vec![begun.into(), after.into()]).encode());
     entries
 }
 

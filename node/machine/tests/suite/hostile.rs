@@ -6,10 +6,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::command::{
-    Action, Batch, CloseProducer, Command, CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach,
-    GiveNodeIds, Grant, Note, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge,
-    Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, Reschedule, Retain, Seek, Selector,
-    Settings, Settle, Start, StartKind, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User, Verb,
+    Action, Batch, BeginEpoch, CloseProducer, Command, CreateQueue, CreateSub, Credit, DeleteQueue,
+    DeleteSub, Detach, GiveNodeIds, Grant, Note, OpenProducer, Order, Outcome, Pause, Permission, Publish,
+    PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, Reschedule, Retain,
+    Seek, Selector, Settings, Settle, Start, StartKind, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User,
+    Verb,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::Refusal;
@@ -138,6 +139,7 @@ fn valid() -> Vec<Verb> {
 fn administrative() -> Vec<Verb> {
     vec![
         Verb::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
+        Verb::BeginEpoch(BeginEpoch { numbers_from: 9 }),
         Verb::RaiseVersion(RaiseVersion { to: 1 }),
         Verb::PutUser(PutUser { name: "ada".into(), user: Some(admin()), ..PutUser::default() }),
         Verb::PutNamespace(PutNamespace {

@@ -11,6 +11,7 @@ mod corpus;
 mod deaths;
 mod dedup;
 mod delivery;
+mod epoch;
 mod explain;
 mod fields;
 mod former;

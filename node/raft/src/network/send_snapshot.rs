@@ -35,7 +35,8 @@ impl Connection {
             true => stall.min(SHORT_OF_ROOM_STALL),
             false => stall,
         });
-        let send = snapshot::send(&shared.state, &mut self.client, route, vote, &progress);
+        let send =
+            snapshot::send(&shared.state, &mut self.client, route, vote, &progress, shared.snapshot_rate);
         match progress.watch(send).await {
             Ok(Ok(vote)) => {
                 self.told = Told::default();

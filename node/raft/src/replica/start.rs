@@ -22,6 +22,7 @@ use crate::peers::Confirmed;
 use crate::reports::{Heard, Reports};
 use crate::resets::Resets;
 use crate::state_machine::{Raft, StateMachine};
+use crate::transport::Transport;
 use crate::types::Types;
 use crate::under_way::UnderWay;
 use crate::{failover, health, retention};
@@ -50,6 +51,7 @@ impl Replica {
             state: state.clone(),
             log: log.clone(),
             snapshot_stall: settings.snapshot_stall,
+            snapshot_rate: settings.snapshot_bytes_per_second,
             under_way: under_way.clone(),
             peer_message_bytes_max: settings.peer_message_bytes_max,
             reports: reports.clone(),
@@ -93,13 +95,20 @@ impl Replica {
             refusal: watch::Sender::new(None),
             tasks,
             under_way,
+            upkeep: watch::Sender::new(None),
             wall_ms,
         }));
-        let retention = tokio::spawn(retention::run(replica.clone()));
-        let failover = tokio::spawn(failover::run(replica.clone(), transport));
-        let health = tokio::spawn(health::run(replica.clone()));
-        replica.0.tasks.lock().extend([retention, failover, health]);
+        replica.spawn_tasks(transport);
         Ok(replica)
+    }
+
+    fn spawn_tasks(&self, transport: Arc<dyn Transport>) {
+        self.0.tasks.lock().extend([
+            tokio::spawn(retention::run(self.clone())),
+            tokio::spawn(failover::run(self.clone(), transport)),
+            tokio::spawn(health::run(self.clone())),
+            tokio::spawn(self.clone().keep_up()),
+        ]);
     }
 }
 

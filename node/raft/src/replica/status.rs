@@ -49,7 +49,7 @@ impl Replica {
             let losses = quorate_machine::read::data_loss_epoch(&reader).map_err(failed)?;
             (reader.applied().last.map_or(0, |id| id.index), digest, losses)
         };
-        let report = self.0.health.report();
+        let (report, state_bytes) = (self.0.health.report(), self.0.state.file_bytes());
         let role = match metrics.state {
             ServerState::Leader if self.0.leadership.borrow().mine => "leader",
             ServerState::Leader | ServerState::Follower => "follower",
@@ -73,6 +73,8 @@ impl Replica {
             disk: in_a_word(&report, self.0.settings.log_stall_after).into(),
             clock_ms: self.wall_ms(),
             data_loss_epoch,
+            state_bytes,
+            state_free_bytes: state_bytes.saturating_sub(self.0.state.quota().used_bytes),
         })
     }
 

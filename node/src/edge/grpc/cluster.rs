@@ -1,10 +1,12 @@
 //! The `Cluster` service.
 
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use quorate_machine::Versions;
 use quorate_machine::command::{By, Recorded};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
-use quorate_raft::ReplicaStatus;
+use quorate_raft::{ReplicaStatus, Upkeep, Work};
 use tonic::{Request, Response, Status};
 
 use super::Api;
@@ -16,6 +18,8 @@ use crate::service::recover::Survivor;
 
 #[tonic::async_trait]
 impl Cluster for Api {
+    type BackupStream = BoxStream<'static, Result<v1::BackupResponse, Status>>;
+
     async fn members(
         &self,
         request: Request<v1::MembersRequest>,
@@ -91,6 +95,36 @@ impl Cluster for Api {
         }
         let members = survivors.into_iter().map(survivor_out).collect();
         self.long(v1::RecoverResponse { members })
+    }
+
+    async fn backup(
+        &self,
+        request: Request<v1::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::BackupRequest { bytes_per_second } = request.into_inner();
+        let pieces = self.0.backup(&context, bytes_per_second).await.map_err(Failure::from)?;
+        let answers = pieces.map(|data| Ok(v1::BackupResponse { data: data.map_err(Failure::from)? }));
+        Ok(Response::new(Box::pin(answers)))
+    }
+
+    async fn compact(
+        &self,
+        request: Request<v1::CompactRequest>,
+    ) -> Result<Response<v1::CompactResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::CompactRequest { name, id } = request.into_inner();
+        let upkeep = Upkeep { id, work: Work::Compact };
+        let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::CompactResponse { done: so_far.done, freed_bytes: so_far.bytes }))
+    }
+
+    async fn scrub(&self, request: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::ScrubRequest { name, id, bytes_per_second } = request.into_inner();
+        let upkeep = Upkeep { id, work: Work::Scrub { bytes_per_second } };
+        let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::ScrubResponse { done: so_far.done, checked_bytes: so_far.bytes }))
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
@@ -175,6 +209,8 @@ fn replica_out(account: &Account, replica: ReplicaStatus) -> v1::ReplicaStatus {
         drained: replica.drained,
         clock_ahead_ms: account.clock_ahead_ms,
         data_loss_epoch: replica.data_loss_epoch,
+        state_bytes: replica.state_bytes,
+        state_free_bytes: replica.state_free_bytes,
     }
 }
 

@@ -145,6 +145,7 @@ impl Principal {
             | Verb::Note(_)
             | Verb::Tick(_)
             | Verb::GiveNodeIds(_)
+            | Verb::BeginEpoch(_)
             | Verb::RaiseVersion(_) => self.permit(namespace, Need::Admin),
         }
     }

@@ -23,6 +23,8 @@ pub struct Meters {
     failed_logins: AtomicU64,
     scheduled: AtomicU64,
     schedules_late: AtomicU64,
+    backup_ms: AtomicU64,
+    failed_backups: AtomicU64,
 }
 
 impl Default for Meters {
@@ -36,6 +38,8 @@ impl Default for Meters {
             failed_logins: AtomicU64::default(),
             scheduled: AtomicU64::default(),
             schedules_late: AtomicU64::default(),
+            backup_ms: AtomicU64::default(),
+            failed_backups: AtomicU64::default(),
         }
     }
 }
@@ -79,6 +83,21 @@ impl Meters {
     /// So many schedules are due and could not publish.
     pub fn set_schedules_late(&self, count: usize) {
         self.schedules_late.store(count as u64, Ordering::Relaxed);
+    }
+
+    /// The latest scheduled backup was begun then, in milliseconds since 1970.
+    pub fn set_backup(&self, time_ms: u64) {
+        self.backup_ms.store(time_ms, Ordering::Relaxed);
+    }
+
+    /// A scheduled backup has failed.
+    pub fn failed_backup(&self) {
+        self.failed_backups.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// When the latest was begun, and how many have failed.
+    pub(super) fn backups(&self) -> (u64, u64) {
+        (self.backup_ms.load(Ordering::Relaxed), self.failed_backups.load(Ordering::Relaxed))
     }
 
     /// Messages that schedules published, and schedules that are late.

@@ -28,6 +28,9 @@ impl Service {
         let (scheduled, late) = meters.schedules();
         samples.add(&m::SCHEDULED, &[], scheduled);
         samples.add(&m::SCHEDULES_LATE, &[], late);
+        let (backup_ms, failed_backups) = meters.backups();
+        samples.add(&m::BACKUP, &[], backup_ms / 1000);
+        samples.add(&m::FAILED_BACKUPS, &[], failed_backups);
         for (reason, count) in meters.refused_calls() {
             samples.add(&m::REFUSED_CALLS, &[&reason], count);
         }
@@ -50,7 +53,7 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else { return }; // it has stopped
     let (log, report) = (shard.replica.log(), status.report.unwrap_or_default());
     let (elections, leader_changes) = shard.replica.meters().leadership();
-    let figures: [(&'static Metric, u64); 17] = [
+    let figures: [(&'static Metric, u64); 18] = [
         (&m::LEADER, shard.leadership.borrow().mine.into()),
         (&m::TERM, status.term),
         (&m::ELECTIONS, elections),
@@ -65,6 +68,7 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
         (&m::LOG_QUEUED, log.queued_bytes()),
         (&m::LOG_STALLED, report.stalled_ms / 1000),
         (&m::MAP_USED, shard.state().quota().used_bytes),
+        (&m::MAP_FREE, status.state_free_bytes),
         (&m::DISK_FREE, status.disk_free),
         (&m::ROOM, report.free_bytes),
         (&m::RESERVE, report.reserve_bytes),

@@ -144,7 +144,7 @@ impl Found {
             ([shard.as_str(), namespace, queue], standing)
         });
         for (labels, Standing { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
-            samples.add(&m::QUEUE_PUBLISHED, &labels, stat.last_position);
+            samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);
             let limits = [(&m::QUEUE_LENGTH_MAX, queue.max_length), (&m::QUEUE_MAX, queue.max_bytes)];
             for (metric, limit) in limits.into_iter().filter(|(_, limit)| *limit > 0) {
                 samples.add(metric, &labels, limit);

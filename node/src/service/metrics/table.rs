@@ -65,7 +65,7 @@ metrics! {
     TERM = "raft_term", Gauge, "", OF_SHARD, "the term of Raft: it grows with every election";
     ELECTIONS = "elections", Counter, "", OF_SHARD, "elections that this node began";
     LEADER_CHANGES = "leader_changes", Counter, "", OF_SHARD, "how often this node saw another member lead than the last one; the first after its start does not count";
-    DATA_LOSS = "data_loss_epoch", Gauge, "", OF_SHARD, "how often the cluster went on without most of its members: each time, what only the others had was lost";
+    DATA_LOSS = "data_loss_epoch", Gauge, "", OF_SHARD, "how often the cluster was recovered or restored: each time, acknowledged data may have been lost";
     LAST = "raft_last_index", Gauge, "", OF_SHARD, "the last entry of the log";
     COMMITTED = "raft_committed_index", Gauge, "", OF_SHARD, "the last entry that is known to be committed";
     APPLIED = "raft_applied_index", Gauge, "", OF_SHARD, "the last entry that is applied";
@@ -80,6 +80,7 @@ metrics! {
     LOG_QUEUED = "log_queued", Gauge, "bytes", OF_SHARD, "entries that wait for the log's disk";
     LOG_STALLED = "log_stalled", Gauge, "seconds", OF_SHARD, "for so long nothing of what waits for the log's disk got there";
     MAP_USED = "map_used", Gauge, "bytes", OF_SHARD, "size of the state in its file; map-bytes-max limits it";
+    MAP_FREE = "map_free", Gauge, "bytes", OF_SHARD, "free pages in that file, which a compaction releases";
     DISK_FREE = "disk_free", Gauge, "bytes", OF_SHARD, "free on the file system of the data directory";
     ROOM = "room", Gauge, "bytes", OF_SHARD, "what can still be stored, on the disk or below map-bytes-max, whichever is less";
     RESERVE = "reserve", Gauge, "bytes", OF_SHARD, "how much of the room is kept for what makes room";
@@ -98,6 +99,9 @@ metrics! {
 
     SCHEDULED = "scheduled_messages", Counter, "", &[], "messages that this node published for schedules while it led";
     SCHEDULES_LATE = "schedules_late", Gauge, "", &[], "schedules that are due and could not publish when they were tried last; of the leader";
+
+    BACKUP = "backup_timestamp", Gauge, "seconds", &[], "when the latest backup in backup-to was begun, in seconds since 1970, as this node saw it while it led; else 0";
+    FAILED_BACKUPS = "failed_backups", Counter, "", &[], "scheduled backups of this node that failed";
 
     DELIVERY = "delivery", Histogram, "seconds", &[], "from publishing a message to handing it to a consumer for the first time; of those handed out together, as the first one has it";
     REFUSED_CALLS = "refused_calls", Counter, "", &["reason"], "calls that were refused, and streams when they began, by reason";

@@ -36,6 +36,36 @@ pub(crate) fn records(
     Err(record::damaged(shard.id, from, "it is in the log and cannot be found on disk"))
 }
 
+/// See [`ShardLog::check`](super::ShardLog::check).
+pub(crate) fn check(
+    core: &Core,
+    shard: &Shard,
+    from: u64,
+    to: u64,
+    max_bytes: u64,
+) -> Result<(u64, u64), Error> {
+    let (mut places, mut bytes) = (Vec::new(), 0);
+    let from = {
+        let memory = shard.memory.read();
+        let from = from.max(memory.start).max(memory.purged.map_or(0, |id| id.index + 1));
+        for place in (from..to).map_while(|index| memory.index.get(index)) {
+            if bytes >= max_bytes
+                || places.first().is_some_and(|first: &Place| first.segment != place.segment)
+            {
+                break;
+            }
+            bytes += u64::from(place.bytes);
+            places.push(place);
+        }
+        from
+    };
+    let Some(first) = places.first() else { return Ok((to, 0)) };
+    let segment = core.live.read().get(first.segment).cloned();
+    segment.inspect(|segment| segment.forget_cached());
+    stored_records(core, shard.id, from, &places)?;
+    Ok((from + places.len() as u64, bytes))
+}
+
 /// Where the records are that were asked for.
 #[derive(Default)]
 struct Plan {

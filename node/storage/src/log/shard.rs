@@ -240,6 +240,17 @@ impl ShardLog {
         read::records(&self.core, &self.shard, from, to_exclusive, max_bytes)
     }
 
+    /// Reads about `max_bytes` of the records of `[from, to)` from the disk itself, also those that are in
+    /// memory, and checks them. Returns where to go on, and their bytes.
+    pub(crate) fn check(&self, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
+        read::check(&self.core, &self.shard, from, to, max_bytes)
+    }
+
+    /// See [`LogOptions::reserve_bytes`](super::LogOptions::reserve_bytes).
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.core.options.reserve_bytes
+    }
+
     /// The id of what the log has at `index`, which may be the last that was purged; `None` if it is not in
     /// the log any more or not yet.
     pub fn id_at(&self, index: u64) -> Option<LogId> {

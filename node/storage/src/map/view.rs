@@ -1,12 +1,13 @@
 //! Read transactions of an environment.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use heed::{AnyTls, RoTxn, WithoutTls};
 use parking_lot::RwLockReadGuard;
 
-use super::Map;
+use super::{Map, Table};
 use crate::error::Error;
 
 impl Map {
@@ -23,6 +24,34 @@ impl Map {
     pub fn held_view(&self) -> Result<HeldView, Error> {
         let txn = self.env.clone().static_read_txn();
         Ok(HeldView(txn.map_err(|e| Error::lmdb("reading", &self.path, &e))?))
+    }
+
+    /// Shows `each` the rows of a table that follow the key `after`, until they have `bytes_max`, and moves
+    /// `after` on. An empty key is before the first. Returns their bytes: 0 at the end of the table.
+    pub fn walk(
+        &self,
+        table: Table,
+        after: &mut Vec<u8>,
+        bytes_max: u64,
+        mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+    ) -> Result<u64, Error> {
+        let (view, start) = (self.view()?, after.clone());
+        let failed = |e: heed::Error| Error::lmdb("reading", &self.path, &e);
+        let from = if start.is_empty() { Unbounded } else { Excluded(&start[..]) };
+        let mut bytes = 0;
+        for row in table.range(view.txn(), &(from, Unbounded)).map_err(failed)? {
+            let (key, value) = row.map_err(failed)?;
+            if key <= &after[..] {
+                return Err(Error::corrupt(self.path.display().to_string(), "its keys are not in order"));
+            }
+            each(key, value)?;
+            key.clone_into(after);
+            bytes += (key.len() + value.len()) as u64;
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(bytes)
     }
 
     /// A consistent view that may live long; while it does, the map cannot grow.

@@ -73,13 +73,18 @@ impl Flusher {
             rows += Fresh::late(&map, self.core.shard, &last.group);
         }
         self.switch(map, rows, last.applied);
+        self.remove_former();
+        self.core.flushes.send_modify(|n| *n += 1);
+        Ok(())
+    }
+
+    /// Removes the environment that another one has replaced.
+    pub(super) fn remove_former(&self) {
         let generation = self.core.dir.state_generation(self.core.shard);
         let removed = generation.and_then(|now| self.core.dir.remove_other_states(self.core.shard, now));
         if let Err(error) = removed {
-            tracing::warn!(%error, "the state before the snapshot stays until the next start");
+            tracing::warn!(%error, "the state that was replaced stays until the next start");
         }
-        self.core.flushes.send_modify(|n| *n += 1);
-        Ok(())
     }
 
     /// The switch in memory. Whoever reads now is done before it; a snapshot that is being sent keeps the
@@ -99,7 +104,7 @@ impl Flusher {
 
     /// Writes to it until that is done. If there is no room it waits for some, `at_the_end` of the snapshot,
     /// or gives it up.
-    async fn write(
+    pub(super) async fn write(
         &self,
         fresh: &mut Fresh,
         at_the_end: bool,

@@ -53,6 +53,8 @@ pub(crate) async fn run(
             Job::Rows { number, group, done } => drop(done.send(flusher.rows(number, &group).await)),
             Job::Install { number, last, done } => drop(done.send(flusher.install(number, last).await)),
             Job::GiveUp { number } => flusher.give_up(number),
+            Job::Compact(done) => drop(done.send(flusher.compact().await)),
+            Job::Scrub { so_far, done } => drop(done.send(so_far.step(&flusher.core))),
             Job::Close => break,
         }
         if flusher.core.stopped.get().is_some() {

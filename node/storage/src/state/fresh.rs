@@ -82,8 +82,18 @@ impl Fresh {
                 .try_fold(0, |sum, chunk| Ok::<_, Fault>(sum + put_rows(shard, map, txn, chunk)?))?;
             Ok(())
         };
-        self.map.write(Some(bytes), &mut fill, || ())?;
+        self.write(bytes, &mut fill)?;
         self.rows += rows;
+        Ok(())
+    }
+
+    /// One transaction that adds about so many bytes.
+    pub fn write(
+        &mut self,
+        bytes: u64,
+        fill: &mut dyn FnMut(&Map, &mut RwTxn) -> Result<(), Fault>,
+    ) -> Result<(), Failure> {
+        self.map.write(Some(bytes), fill, || ())?;
         self.unsynced_bytes += bytes;
         if self.unsynced_bytes >= SYNC_BYTES {
             self.map.sync()?;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::applied::Applied;
+use super::scrub::Scrub;
 use crate::error::Error;
 use crate::log::LogId;
 
@@ -36,6 +37,11 @@ pub(crate) enum Job {
     /// Nobody goes on with it.
     GiveUp {
         number: u64,
+    },
+    Compact(oneshot::Sender<Result<(), Error>>),
+    Scrub {
+        so_far: Scrub,
+        done: oneshot::Sender<Result<Scrub, Error>>,
     },
     Close,
 }

@@ -11,7 +11,8 @@
 mod applied;
 mod arrive;
 mod bodies;
-mod chunk;
+pub(crate) mod chunk;
+mod compact;
 mod flush;
 mod fresh;
 mod gaps;
@@ -23,6 +24,7 @@ mod options;
 mod overlay;
 mod reader;
 mod row;
+mod scrub;
 mod shared;
 mod snapshot;
 mod writer;
@@ -33,13 +35,16 @@ mod install_tests;
 mod model_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upkeep_tests;
 
 pub use crate::map::MapSize;
 pub use applied::Applied;
 pub use install::Installer;
 pub use options::StateOptions;
 pub use reader::StateReader;
-pub use snapshot::{Chunk, Snapshot};
+pub use scrub::Scrub;
+pub use snapshot::{Chunk, Chunks, Snapshot};
 pub use writer::StateWriter;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -198,6 +203,40 @@ impl State {
         wait.await.unwrap_or_else(|_| Err(self.closed()))
     }
 
+    /// Copies the rows into a new file and removes the old one, whose free pages go back to the file system.
+    /// Reading goes on meanwhile, and applying until the overlays are full. A crash leaves either file.
+    ///
+    /// # Errors
+    /// [`Error::NotCompacted`], [`Error::Corrupt`], or why the state stopped.
+    pub async fn compact(&self) -> Result<(), Error> {
+        self.flush().await?;
+        let (done, wait) = oneshot::channel();
+        self.send(Job::Compact(done))?;
+        wait.await.unwrap_or_else(|_| Err(self.closed()))
+    }
+
+    /// Reads about a MiB more of the log and the state, and checks it. Damage ends the state, as with any
+    /// other read.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::Disk`], or why the state stopped.
+    pub async fn scrub(&self, so_far: Scrub) -> Result<Scrub, Error> {
+        let (done, wait) = oneshot::channel();
+        self.send(Job::Scrub { so_far, done })?;
+        wait.await.unwrap_or_else(|_| Err(self.closed()))
+    }
+
+    /// Bytes of its file up to the last page that was ever used; what [`quota`](State::quota) does not count
+    /// as used is free.
+    pub fn file_bytes(&self) -> u64 {
+        self.core.map().file_bytes()
+    }
+
+    /// Whether a flush waits for room, or for the map to grow. Both may need every snapshot to end.
+    pub fn is_held_up(&self) -> bool {
+        self.core.map().is_held_up()
+    }
+
     /// The data directory that it is in.
     pub fn data_dir(&self) -> &std::path::Path {
         self.core.dir.path()
@@ -241,13 +280,18 @@ impl State {
     /// As [`flush`](State::flush); the state is closed all the same.
     pub async fn close(self) -> Result<(), Error> {
         let flushed = self.flush().await;
+        self.abandon().await;
+        flushed.map(drop)
+    }
+
+    /// Stops without a flush: what was applied since the last one is forgotten.
+    pub async fn abandon(self) {
         // An actor that has ended already needs no word.
         let _ = self.jobs.send(Job::Close);
         let actor = self.actor.lock().take();
         if let Some(actor) = actor {
             actor.join().await;
         }
-        flushed.map(drop)
     }
 
     fn send(&self, job: Job) -> Result<(), Error> {

@@ -1,16 +1,19 @@
 //! The rows on disk at one moment, in key order, in chunks.
 
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_machine::store::{Read, StoreError};
 use quorate_simpoint::{Bug, buggify, planted};
+use tokio::sync::mpsc;
 
 use super::applied::{self, Applied};
 use super::chunk::Filling;
 use super::row::{self, Stored};
 use super::shared::Core;
 use super::{State, in_log};
+use crate::disk::Running;
 use crate::error::Error;
 use crate::log::LogId;
 use crate::map::LongView;
@@ -27,6 +30,11 @@ impl State {
         if !planted(Bug::PurgeAboveFlushed) {
             self.flush().await?;
         }
+        self.as_flushed()
+    }
+
+    /// The rows that are on disk now.
+    pub(crate) fn as_flushed(&self) -> Result<Snapshot, Error> {
         Snapshot::new(&self.core)
     }
 }
@@ -119,6 +127,66 @@ impl Snapshot {
         self.after = after;
         let (bytes, rows) = filling.finish();
         Ok((rows > 0).then(|| Chunk { bytes: bytes.into(), rows: u64::from(rows) }))
+    }
+
+    /// Has a disk actor read the chunks, one ahead of whoever takes them: cold pages hold up no other task.
+    pub fn read_ahead(mut self) -> Chunks {
+        let (runner, (sender, read)) = (Arc::clone(&self.core.runner), mpsc::channel(1));
+        let actor = async move {
+            while let Ok(slot) = sender.reserve().await {
+                let chunk = self.next_chunk();
+                let is_last = !matches!(chunk, Ok(Some(_)));
+                slot.send(chunk);
+                if is_last {
+                    break;
+                }
+            }
+        };
+        Chunks { read, _actor: runner.run("quorate-snapshot", Box::pin(actor)) }
+    }
+
+    /// The row that LMDB has found, checked.
+    fn row(&self, found: heed::Result<Option<(&[u8], &[u8])>>) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let found = found.map_err(|e| Error::lmdb("reading", self.view.map.path(), &e))?;
+        let Some((key, stored)) = found else { return Ok(None) };
+        let value = match row::read(self.core.shard, key, stored).map_err(|e| self.core.met(e))? {
+            Stored::Inline(value) => Bytes::copy_from_slice(value),
+            Stored::InLog(place) => self.core.body(place)?,
+        };
+        Ok(Some((Bytes::copy_from_slice(key), value)))
+    }
+}
+
+impl Read for Snapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let found = self.view.map.rows.get(self.view.txn(), key);
+        Ok(self.row(found.map(|found| Some(key).zip(found)))?.map(|(_, value)| value))
+    }
+
+    fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let rows = self.view.map.rows.range(self.view.txn(), &(Included(from), Excluded(to)));
+        self.row(rows.and_then(|mut rows| rows.next().transpose()))
+    }
+
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let rows = self.view.map.rows.rev_range(self.view.txn(), &(Included(from), Excluded(to)));
+        self.row(rows.and_then(|mut rows| rows.next().transpose()))
+    }
+}
+
+/// The chunks of a snapshot. Its actor ends, and the snapshot with it, when this is dropped.
+pub struct Chunks {
+    read: mpsc::Receiver<Result<Option<Chunk>, Error>>,
+    _actor: Running,
+}
+
+impl Chunks {
+    /// The next rows, or once `None` after the last. Cancel safe.
+    ///
+    /// # Errors
+    /// As [`Snapshot::next_chunk`]; [`Error::Closed`] if the actor has ended.
+    pub async fn next(&mut self) -> Result<Option<Chunk>, Error> {
+        self.read.recv().await.unwrap_or(Err(Error::Closed))
     }
 }
 

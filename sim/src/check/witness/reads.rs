@@ -38,6 +38,7 @@ pub(in crate::check) struct Asked<'a> {
 pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Stat(stat) => Some(stat.applied_index),
+        Answer::BackedUp { index, .. } => Some(*index),
         Answer::Kv(seen) => Some(seen.applied_index),
         Answer::Peeked(peeked) => Some(peeked.applied_index),
         Answer::Shown(shown) => shown.stat.as_ref().map(|stat| stat.applied_index),
@@ -72,6 +73,7 @@ fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
         Ok((queue, sub))
     };
     match (asked.call, asked.answer) {
+        (Call::Backup, _) => Ok(()), // by its digest: see `check/backups.rs`
         (Call::GetKv { key }, Answer::Kv(given)) => same_kv(given, naive.kv.get(key)),
         (Call::Stat { queue }, Answer::Stat(given)) => {
             let (queue, sub) = find(queue)?;
@@ -128,6 +130,7 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
             not_forwarded: given.not_forwarded,
         },
         unseen: given.unseen,
+        published: expected.published, // only the metrics have it
     };
     if given == *expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
 }

@@ -13,8 +13,9 @@ use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AdminPlan, ProducerPlan, QueuePlan};
 use crate::workload::verbs::open_producer::Open;
 use crate::workload::verbs::{
-    Consumer, ack, attach, close_producer, create_queue, delete_queue, detach, drain, list_queues, members,
-    open_producer, publish, raise_version, remove_member, show_queue, status, transfer_leader, version,
+    Consumer, ack, attach, backup, close_producer, create_queue, delete_queue, detach, drain, list_queues,
+    members, open_producer, publish, raise_version, remove_member, show_queue, status, transfer_leader,
+    upkeep, version,
 };
 
 const WAIT: Duration = Duration::from_millis(300);
@@ -23,7 +24,7 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
     while !cx.stopping() {
         let name = format!("scratch-{}", rng.between(1, plan.scratch));
         // What a call answers stands in the history.
-        match rng.below(14) {
+        match rng.below(16) {
             0 => {
                 drop(members::call(&cx).await);
                 drop(version::call(&cx).await);
@@ -44,6 +45,8 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
                 let name = format!("n{}", rng.between(1, 3));
                 drop(drain::call(&cx, &name, rng.percent(30)).await);
             }
+            14 => backup::call(&cx, rng.percent(50).then_some(1 << 20)).await,
+            15 => drop(upkeep::call(&cx, &format!("n{}", rng.between(1, 3)), rng.percent(25)).await),
             _ => use_scratch(&cx, &mut rng, &name).await,
         }
         cx.think(&mut rng, plan.every_ms).await;

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 /// What the protocol and the machine offer, and the files that use it.
 const USED: &[(&str, &[&str])] = &[
     ("rpc Audit", &["audit"]),
+    ("rpc Backup", &["backup"]),
+    ("rpc Compact", &["upkeep"]),
+    ("rpc Scrub", &["upkeep"]),
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
     ("rpc Recover", &[]), // only when most members are lost for good, which no run does
@@ -76,6 +79,7 @@ const USED: &[(&str, &[&str])] = &[
     ("Verb::Transact", &["transact"]),
     ("Verb::Tick", &[]),        // time is nobody's to ask for: the leader proposes it
     ("Verb::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
+    ("Verb::BeginEpoch", &[]),  // a member that goes on alone writes it: see `quorate_raft::recover`
     ("Verb::RaiseVersion", &["raise_version"]),
     ("Verb::PutUser", &["create_user", "update_user", "delete_user", "create_token", "revoke_token"]),
     ("Verb::PutNamespace", &["create_namespace", "update_namespace", "delete_namespace"]),

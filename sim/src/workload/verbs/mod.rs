@@ -4,6 +4,7 @@ pub(crate) mod ack;
 pub(crate) mod attach;
 pub(crate) mod audit;
 pub(crate) mod await_kv;
+pub(crate) mod backup;
 pub(crate) mod can;
 pub(crate) mod close_producer;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub(crate) mod update_namespace;
 pub(crate) mod update_queue;
 pub(crate) mod update_subscription;
 pub(crate) mod update_user;
+pub(crate) mod upkeep;
 pub(crate) mod version;
 pub(crate) mod who_am_i;
 

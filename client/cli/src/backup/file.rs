@@ -1,0 +1,75 @@
+//! Backups in files.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::{Bytes, BytesMut};
+use futures::{Stream, stream};
+use tempfile::TempPath;
+use tokio::fs::{self, File};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+
+/// The name of a file ends like this until it is complete.
+pub(super) const PARTIAL: &str = ".partial";
+const PIECE_BYTES: usize = 256 << 10;
+/// A file is synced after so many bytes: one long sync would hold up a log on the same disk.
+const SYNC_BYTES: usize = 16 << 20;
+
+/// A file that gets its name when it is complete, and is removed if it is dropped before. Only its owner may
+/// read it.
+pub(super) struct NewFile {
+    file: File,
+    partial: TempPath,
+    path: PathBuf,
+    unsynced_bytes: usize,
+}
+
+impl NewFile {
+    pub(super) async fn begin(path: &Path) -> io::Result<Self> {
+        if fs::symlink_metadata(path).await.is_ok_and(|there| !there.is_file()) {
+            return Err(io::Error::other("it is there, and is no plain file"));
+        }
+        let name = format!("{}.", path.file_name().unwrap_or_default().display());
+        let made = tempfile::Builder::new().prefix(&name).suffix(PARTIAL).tempfile_in(above(path))?;
+        let (file, partial) = made.into_parts();
+        Ok(Self { file: file.into(), partial, path: path.to_owned(), unsynced_bytes: 0 })
+    }
+
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes).await?;
+        self.unsynced_bytes += bytes.len();
+        if self.unsynced_bytes < SYNC_BYTES { Ok(()) } else { self.sync().await }
+    }
+
+    /// The file and its name are on disk when this returns.
+    pub(super) async fn finish(mut self) -> io::Result<()> {
+        self.sync().await?;
+        self.partial.persist(&self.path)?;
+        File::open(above(&self.path)).await?.sync_all().await
+    }
+
+    async fn sync(&mut self) -> io::Result<()> {
+        self.unsynced_bytes = 0;
+        self.file.flush().await?; // only this reports that the last write has failed
+        self.file.sync_all().await
+    }
+}
+
+fn above(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+}
+
+pub(super) fn read(from: impl AsyncRead + Unpin) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(from, |mut from| async move {
+        let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+        Ok((from.read_buf(&mut piece).await? > 0).then(|| (piece.freeze(), from)))
+    })
+}
+
+pub(super) async fn names(dir: &Path) -> io::Result<Vec<String>> {
+    let (mut entries, mut names) = (fs::read_dir(dir).await?, Vec::new());
+    while let Some(entry) = entries.next_entry().await? {
+        names.extend(entry.file_name().into_string());
+    }
+    Ok(names)
+}

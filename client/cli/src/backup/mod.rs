@@ -1,0 +1,26 @@
+//! Backups: making one, checking it, and making a cluster of it.
+
+mod bucket;
+mod file;
+pub(super) mod make;
+pub(super) mod place;
+mod report;
+pub(super) mod restore;
+pub(super) mod schedule;
+mod verify;
+
+pub(super) use verify::EXAMPLES;
+
+use crate::Failure;
+
+#[derive(clap::Subcommand)]
+pub(super) enum Verb {
+    /// Read a whole backup, check it, and say what it is of.
+    Verify(verify::Args),
+}
+
+pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
+    match verb {
+        Verb::Verify(args) => verify::run(args).await,
+    }
+}

@@ -1,0 +1,192 @@
+//! Where a backup is: in a file, in S3, or in a pipe.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::WriteMultipart;
+use quorate_node::BackupBytes;
+use quorate_storage::backup::{Reader, Summary};
+use tokio::io::{AsyncWriteExt as _, Stdout};
+
+use super::bucket::Object;
+use super::file::{self, NewFile};
+use crate::Failure;
+
+/// Parts that are on their way to S3 at a time.
+const PARTS_IN_FLIGHT: usize = 2;
+
+/// A backup, or a folder of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// Standard input or output.
+    Pipe,
+    File(PathBuf),
+    S3 {
+        bucket: String,
+        key: String,
+    },
+}
+
+impl FromStr for Place {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once("://") {
+            None if text == "-" => Ok(Self::Pipe),
+            None if !text.is_empty() => Ok(Self::File(text.into())),
+            Some(("s3", rest)) if rest.starts_with(char::is_alphanumeric) => {
+                let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
+                Ok(Self::S3 { bucket: bucket.into(), key: key.into() })
+            }
+            _ => Err(format!("{text:?} is neither a path nor s3://BUCKET/KEY")),
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Pipe => f.write_str("the pipe"),
+            Self::File(path) => path.display().fmt(f),
+            Self::S3 { bucket, key } => write!(f, "s3://{bucket}/{key}"),
+        }
+    }
+}
+
+impl Place {
+    /// The backup that is here.
+    pub(crate) fn read(&self) -> BackupBytes {
+        let (place, name) = (self.clone(), self.to_string());
+        let opened = async move {
+            io::Result::Ok(match place {
+                Self::Pipe => file::read(tokio::io::stdin()).boxed(),
+                Self::File(path) => file::read(tokio::fs::File::open(path).await?).boxed(),
+                Self::S3 { bucket, key } => Object::at(&bucket, &key)?.read().await?.boxed(),
+            })
+        };
+        stream::once(opened).try_flatten().map_err(move |e| format!("{name} cannot be read: {e}")).boxed()
+    }
+
+    /// Puts a backup here and checks it on its way. It replaces what was here only when it is found whole.
+    pub(super) async fn write(
+        &self,
+        mut backup: BoxStream<'_, Result<Bytes, Failure>>,
+    ) -> Result<Summary, Failure> {
+        let unwritable = |e| self.failed("written", &e);
+        let bad =
+            |e: quorate_storage::Error| Failure::new(e.to_string(), "back up again while another node leads");
+        let (mut reader, first) = (Reader::default(), backup.try_next().await?.unwrap_or_default());
+        reader.push(&first).map_err(bad)?;
+        let bytes = reader.head().map_or(0, |head| head.state_bytes);
+        let mut sink = Sink::begin(self, bytes).await.map_err(unwritable)?;
+        let copied = async {
+            sink.write(&first).await.map_err(unwritable)?;
+            while let Some(bytes) = backup.try_next().await? {
+                reader.push(&bytes).map_err(bad)?;
+                sink.write(&bytes).await.map_err(unwritable)?;
+            }
+            reader.finish().map_err(bad)
+        };
+        let copied = copied.await;
+        match &copied {
+            Ok(_) => sink.finish().await.map_err(unwritable)?,
+            Err(_) => sink.give_up().await,
+        }
+        copied
+    }
+
+    /// What has this name in this folder.
+    pub(super) fn join(&self, name: &str) -> Self {
+        match self {
+            Self::Pipe => Self::Pipe,
+            Self::File(dir) => Self::File(dir.join(name)),
+            Self::S3 { bucket, key } => {
+                Self::S3 { bucket: bucket.clone(), key: format!("{}/{name}", key.trim_end_matches('/')) }
+            }
+        }
+    }
+
+    /// What is in this folder.
+    pub(super) async fn names(&self) -> Result<Vec<String>, Failure> {
+        let listed = match self {
+            Self::Pipe => Ok(Vec::new()),
+            Self::File(dir) => file::names(dir).await,
+            Self::S3 { bucket, key } => async { Object::at(bucket, key)?.names().await }.await,
+        };
+        listed.map_err(|e| self.failed("listed", &e))
+    }
+
+    pub(super) async fn delete(&self) -> Result<(), Failure> {
+        let deleted = match self {
+            Self::Pipe => Ok(()),
+            Self::File(path) => tokio::fs::remove_file(path).await,
+            Self::S3 { bucket, key } => async { Object::at(bucket, key)?.delete().await }.await,
+        };
+        deleted.map_err(|e| self.failed("deleted", &e))
+    }
+
+    /// What to do if it cannot be reached.
+    pub(super) fn advice(&self) -> &'static str {
+        match self {
+            Self::Pipe => "check the program at its other end",
+            Self::File(_) => "check the path, its permissions and its disk",
+            Self::S3 { .. } => {
+                "check the bucket, the key, and the variables AWS_ENDPOINT, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            }
+        }
+    }
+
+    fn failed(&self, what: &str, error: &io::Error) -> Failure {
+        Failure::new(format!("{self} cannot be {what}: {error}"), self.advice())
+    }
+}
+
+/// A place that is being written.
+enum Sink {
+    Pipe(Stdout),
+    File(NewFile),
+    S3(WriteMultipart),
+}
+
+impl Sink {
+    async fn begin(place: &Place, about_bytes: u64) -> io::Result<Self> {
+        Ok(match place {
+            Place::Pipe => Self::Pipe(tokio::io::stdout()),
+            Place::File(path) => Self::File(NewFile::begin(path).await?),
+            Place::S3 { key, .. } if key.is_empty() || key.ends_with('/') => {
+                return Err(io::Error::other("it names a folder, and no object in it"));
+            }
+            Place::S3 { bucket, key } => Self::S3(Object::at(bucket, key)?.write(about_bytes).await?),
+        })
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Pipe(pipe) => pipe.write_all(bytes).await,
+            Self::File(file) => file.write(bytes).await,
+            Self::S3(upload) => {
+                upload.wait_for_capacity(PARTS_IN_FLIGHT).await?;
+                upload.write(bytes);
+                Ok(())
+            }
+        }
+    }
+
+    async fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Pipe(mut pipe) => pipe.flush().await,
+            Self::File(file) => file.finish().await,
+            Self::S3(upload) => Ok(upload.finish().await.map(drop)?),
+        }
+    }
+
+    async fn give_up(self) {
+        if let Self::S3(upload) = self {
+            let _ = upload.abort().await; // why it is given up says more
+        }
+    }
+}

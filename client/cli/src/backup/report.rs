@@ -1,0 +1,30 @@
+//! What is said of a backup.
+
+use quorate_raft::hex;
+use quorate_storage::backup::Summary;
+use serde_json::json;
+
+use crate::output::{Format, json_line};
+use crate::units::{bytes_for_people, rfc3339};
+
+pub(super) fn line(Summary { head, rows, bytes }: &Summary, format: Format) -> String {
+    let (cluster_id, index, time) = (hex(&head.cluster_id), head.last.index, rfc3339(head.time_ms));
+    match format {
+        Format::Table => {
+            format!(
+                "the backup is whole: {} of cluster {cluster_id}, up to entry {index} at {time}",
+                bytes_for_people(*bytes)
+            )
+        }
+        Format::Json => json_line(&json!({
+            "cluster_id": cluster_id,
+            "index": index,
+            "time": time,
+            "version": head.version,
+            "program": head.program,
+            "digest": hex(&head.digest),
+            "rows": rows,
+            "bytes": bytes,
+        })),
+    }
+}

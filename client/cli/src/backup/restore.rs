@@ -1,0 +1,111 @@
+//! `quorate cluster restore`.
+
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_node::offline::{self, Later, Restored, Until};
+use quorate_node::{Config, StartError};
+use quorate_raft::hex;
+use quorate_storage::Error;
+use serde_json::json;
+
+use super::place::Place;
+use crate::output::{Format, print_json, print_line};
+use crate::units::{bytes_for_people, ms, rfc3339, time};
+use crate::{Failure, stopped};
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  The first node of a new cluster:
+    quorate cluster backup monday.backup
+    quorate cluster restore monday.backup --name n1 --data-dir ./restored
+
+Start it with `quorate serve`. The other nodes join it with empty directories.
+")]
+pub(crate) struct Args {
+    /// A file, s3://BUCKET/KEY, or - for standard input.
+    path: Place,
+    /// The data directory to make. It must not have the data of a node.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Name of the node that will start in it.
+    #[arg(long, default_value = "n1")]
+    name: String,
+    /// Go on after the backup with the log in this data directory, of a stopped node of the former cluster.
+    #[arg(long, value_name = "DIR")]
+    log_from: Option<PathBuf>,
+    /// The last entry to take from that log [default: its end].
+    #[arg(long, value_name = "INDEX", requires = "log_from")]
+    to_index: Option<u64>,
+    /// Take no entry later than this, such as 2026-12-24T18:00:00Z.
+    #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = time)]
+    to_time: Option<SystemTime>,
+    /// For people, or one JSON object a line.
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    output: Format,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Failure> {
+    // A path that is mistyped leaves no directory behind.
+    let mut backup = args.path.read();
+    let first = backup.try_next().await.map_err(|why| Failure::new(why, args.path.advice()))?;
+    let backup = stream::iter(first.map(Ok)).chain(backup).boxed();
+    let former = match &args.log_from {
+        Some(dir) => Some(stopped::open(dir).await?),
+        None => None,
+    };
+    let until = match (args.to_index, args.to_time) {
+        (Some(index), _) => Until::Index(index),
+        (None, Some(time)) => Until::Time(time.duration_since(UNIX_EPOCH).map_or(0, ms)),
+        (None, None) => Until::End,
+    };
+    let (config, later) =
+        (Config::new(&args.name, &args.data_dir), former.as_ref().map(|node| Later { node, until }));
+    let restored = offline::restore(&config, &stopped::parts(), backup, later).await;
+    if let Some(former) = former {
+        former.close().await;
+    }
+    print(&restored.map_err(|e| failed(&e))?, &args)
+}
+
+fn print(Restored { identity, backup, index, time_ms }: &Restored, args: &Args) -> Result<(), Failure> {
+    let (cluster_id, former, time) =
+        (hex(&identity.cluster_id), hex(&backup.head.cluster_id), rfc3339(*time_ms));
+    let (name, dir) = (&args.name, args.data_dir.display());
+    match args.output {
+        Format::Json => print_json(&json!({
+            "name": name,
+            "cluster_id": cluster_id,
+            "former_cluster_id": former,
+            "index": index,
+            "time": time,
+        })),
+        Format::Table => print_line(&format!(
+            "{dir} has cluster {former} up to entry {index} at {time}, and nothing later.\n\
+             {name} is the only member of the new cluster {cluster_id}. Start it, and let the others join:\n  \
+             quorate serve --name {name} --data-dir {dir}"
+        )),
+    }
+}
+
+fn failed(error: &StartError) -> Failure {
+    const ROOM: &str = "make room on the disk of --data-dir, and restore again";
+    match error {
+        StartError::Config(_) => Failure::usage(error.to_string(), ""),
+        StartError::Storage(Error::Identity { path, .. }) => Failure::new(
+            format!("{} has the data of a node", path.display()),
+            "give --data-dir an empty directory",
+        ),
+        StartError::Storage(Error::NoRoomForSnapshot { needed_bytes, free_bytes, .. }) => {
+            let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);
+            Failure::new(format!("the backup needs about {needed}, and {free} are free"), ROOM)
+        }
+        StartError::Storage(Error::Closed) => Failure::new("the disk is full", ROOM),
+        StartError::Storage(Error::BadBackup { .. }) => {
+            Failure::new(error.to_string(), "take another backup")
+        }
+        _ => Failure::new(error.to_string(), ""),
+    }
+}

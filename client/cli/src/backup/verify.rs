@@ -1,0 +1,35 @@
+//! `quorate backup verify`.
+
+use futures::TryStreamExt as _;
+use quorate_storage::backup::Reader;
+
+use super::place::Place;
+use super::report;
+use crate::Failure;
+use crate::output::{Format, print_line};
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  Exit code 1 says that it is damaged or cut short:
+    quorate cluster backup monday.backup
+    quorate backup verify monday.backup
+";
+
+#[derive(clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Args {
+    /// A file, s3://BUCKET/KEY, or - for standard input.
+    path: Place,
+    /// For people, or one JSON object a line.
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    output: Format,
+}
+
+pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
+    let bad = |e: quorate_storage::Error| Failure::new(e.to_string(), "take another backup");
+    let (mut backup, mut reader) = (path.read(), Reader::default());
+    while let Some(bytes) = backup.try_next().await.map_err(|why| Failure::new(why, path.advice()))? {
+        reader.push(&bytes).map_err(bad)?;
+    }
+    print_line(&report::line(&reader.finish().map_err(bad)?, output))
+}

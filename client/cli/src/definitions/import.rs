@@ -1,0 +1,99 @@
+//! `quorate import`.
+
+use quorate_client::{Client, Error, NewUser, Start};
+use serde_json::json;
+
+use super::document::Document;
+use super::plan::{Action, Step, plan};
+use crate::Failure;
+use crate::options::Options;
+use crate::output::{Format, print_json, print_line};
+use crate::units::many;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  What would change, and then the change:
+    quorate export > definitions.yaml
+    quorate import definitions.yaml --dry-run
+    quorate import definitions.yaml
+
+Queues, subscriptions and users that the file does not name stay as they are.
+Of those that it names, a setting that is left out goes back to its default.
+")]
+pub(crate) struct Args {
+    /// YAML or JSON, as `quorate export` writes it; - is standard input.
+    file: String,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Failure> {
+    let (wanted, client) = (read(&file)?, options.client()?);
+    let steps = plan(&Document::fetch(&client, Some(&wanted)).await?, &wanted)?;
+    let count = many(steps.len() as u64, "change");
+    for Step { path, action, changes } in steps {
+        let ((verb, kind), name) = (words(&action), path.join("/"));
+        let title = format!("{verb} {kind} {name}");
+        if !dry_run {
+            carry_out(&client, &path, action).await.map_err(|error| Failure::from(error).about(&title))?;
+        }
+        match options.output {
+            Format::Json => print_json(
+                &json!({ "action": verb, "kind": kind, "name": name, "changes": changes, "done": !dry_run }),
+            ),
+            Format::Table => print_line(&changes.iter().fold(title, |text, line| text + "\n  " + line)),
+        }?;
+    }
+    match options.output {
+        Format::Json => Ok(()),
+        Format::Table => print_line(&format!("{count} {}", if dry_run { "to make" } else { "made" })),
+    }
+}
+
+fn read(file: &str) -> Result<Document, Failure> {
+    let text =
+        if file == "-" { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) };
+    let text =
+        text.map_err(|why| Failure::usage(format!("{file} cannot be read: {why}"), "check the path"))?;
+    let wrong = |why| Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the form");
+    serde_saphyr::from_str(&text).map_err(wrong)
+}
+
+fn words(action: &Action) -> (&'static str, &'static str) {
+    match action {
+        Action::CreateNamespace(_) => ("create", "namespace"),
+        Action::UpdateNamespace(_) => ("update", "namespace"),
+        Action::CreateQueue(_) => ("create", "queue"),
+        Action::UpdateQueue(_) => ("update", "queue"),
+        Action::CreateSubscription(_) => ("create", "subscription"),
+        Action::UpdateSubscription(_) => ("update", "subscription"),
+        Action::DeleteSubscription => ("delete", "subscription"),
+        Action::CreateUser => ("create", "user"),
+        Action::Grant(_) | Action::Revoke(_) => ("update", "user"),
+    }
+}
+
+/// The file has all settings of what it names, so an update asks for no revision.
+async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(), Error> {
+    let name = &path[path.len() - 1];
+    let queues = || client.in_namespace(&path[0]).queues();
+    let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);
+    match action {
+        Action::CreateNamespace(quotas) => client.namespaces().create(name, quotas).await,
+        Action::UpdateNamespace(quotas) => client.namespaces().update(name, quotas, None).await.map(drop),
+        Action::CreateQueue(queue) => queues().create(name, *queue).await.map(drop),
+        Action::UpdateQueue(settings) => queues().update(name, &settings, 0).await.map(drop),
+        Action::CreateSubscription(settings) => {
+            subscriptions().create(name, &settings, Start::Earliest).await.map(drop)
+        }
+        Action::UpdateSubscription(settings) => subscriptions().update(name, &settings, 0).await.map(drop),
+        Action::DeleteSubscription => subscriptions().delete(name).await,
+        Action::CreateUser => client.users().create(name, NewUser::default()).await,
+        Action::Grant(grant) => client.users().grant(name, grant).await,
+        Action::Revoke(grant) => client.users().revoke(name, grant).await,
+    }
+}

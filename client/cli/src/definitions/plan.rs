@@ -1,0 +1,174 @@
+//! The steps from the definitions that a cluster has to those of a file.
+
+use std::collections::BTreeSet;
+
+use quorate_client::{Forward, Grant, NewQueue, QueueSettings, Quotas, SubscriptionSettings};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::document::{Document, Namespace, User};
+use super::queue::Queue;
+use super::subscription::Subscription;
+use crate::{Failure, grant};
+
+const DEFAULT: &str = "default";
+
+/// One call to the cluster.
+pub(super) struct Step {
+    /// Names: of a namespace, a queue in it and a subscription of that, as far as they are needed. Or of a
+    /// user.
+    pub(super) path: Vec<String>,
+    pub(super) action: Action,
+    /// What is different afterwards, for people.
+    pub(super) changes: Vec<String>,
+}
+
+pub(super) enum Action {
+    CreateNamespace(Quotas),
+    UpdateNamespace(Quotas),
+    CreateQueue(Box<NewQueue>),
+    UpdateQueue(QueueSettings),
+    CreateSubscription(SubscriptionSettings),
+    UpdateSubscription(SubscriptionSettings),
+    /// Only the one that a new queue comes with, if the file has others instead.
+    DeleteSubscription,
+    CreateUser,
+    Grant(Grant),
+    Revoke(Grant),
+}
+
+/// The steps in an order that works: a forward rule needs its queue, and permissions are taken away last.
+pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
+    if there.users.is_empty() && !wanted.users.is_empty() {
+        return Err(Failure::new(
+            "the cluster has no users, and those of the file have no passwords or tokens: nobody could log in",
+            "create an administrator first, with `quorate user create NAME --admin`",
+        ));
+    }
+    let mut plan = Plan::default();
+    for (name, namespace) in &wanted.namespaces {
+        plan.namespace(name, there.namespaces.get(name), namespace)?;
+    }
+    for (name, user) in &wanted.users {
+        plan.user(name, there.users.get(name), user);
+    }
+    plan.0.sort_by_key(|step| match step.action {
+        Action::CreateNamespace(_)
+        | Action::UpdateNamespace(_)
+        | Action::CreateQueue(_)
+        | Action::UpdateQueue(_) => 0,
+        Action::Revoke(_) => 2,
+        _ => 1,
+    });
+    Ok(plan.0)
+}
+
+#[derive(Default)]
+struct Plan(Vec<Step>);
+
+impl Plan {
+    fn add(&mut self, path: &[&str], action: Action, changes: Vec<String>) {
+        self.0.push(Step { path: path.iter().map(|name| (*name).to_owned()).collect(), action, changes });
+    }
+
+    fn namespace(
+        &mut self,
+        name: &str,
+        there: Option<&Namespace>,
+        wanted: &Namespace,
+    ) -> Result<(), Failure> {
+        let old = there.and_then(|there| there.quotas.clone()).unwrap_or_default();
+        let new = wanted.quotas.as_ref().unwrap_or(&old);
+        let action = if there.is_some() { Action::UpdateNamespace } else { Action::CreateNamespace };
+        if there.is_none() || old != *new {
+            self.add(&[name], action(new.clone().into()), changes(&old, new));
+        }
+        for (queue, wanted) in &wanted.queues {
+            let planned = self.queue([name, queue], there.and_then(|there| there.queues.get(queue)), wanted);
+            planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
+        let new = Queue::of(wanted.settings())?;
+        let subscriptions = if let Some(there) = there {
+            let old = Queue::of(there.settings())?;
+            if old != new {
+                self.add(&path, Action::UpdateQueue(new.settings()), changes(&old, &new));
+            }
+            there.subscriptions.clone()
+        } else {
+            let first = wanted.subscriptions.get(DEFAULT).cloned().unwrap_or_default().settings()?;
+            let default_subscription = SubscriptionSettings { forward: Forward::default(), ..first };
+            let first = Subscription::of(default_subscription.clone())?;
+            let changes = [changes(&Queue::default(), &new), changes(&Subscription::default(), &first)];
+            let queue = NewQueue { settings: new.settings(), default_subscription };
+            self.add(&path, Action::CreateQueue(Box::new(queue)), changes.concat());
+            [(DEFAULT.to_owned(), first)].into()
+        };
+        for (name, wanted) in &wanted.subscriptions {
+            self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
+        }
+        if there.is_none() && !wanted.subscriptions.is_empty() && !wanted.subscriptions.contains_key(DEFAULT)
+        {
+            self.add(&[path[0], path[1], DEFAULT], Action::DeleteSubscription, Vec::new());
+        }
+        Ok(())
+    }
+
+    fn subscription(
+        &mut self,
+        path: [&str; 3],
+        there: Option<&Subscription>,
+        wanted: &Subscription,
+    ) -> Result<(), Failure> {
+        let new = Subscription::of(wanted.settings()?)?;
+        match there {
+            None => self.add(
+                &path,
+                Action::CreateSubscription(new.settings()?),
+                changes(&Subscription::default(), &new),
+            ),
+            Some(old) if (old.order, old.per_key_inflight) != (new.order, new.per_key_inflight) => {
+                let what =
+                    format!("order and per-key-inflight of the subscription {} cannot be changed", path[2]);
+                return Err(Failure::new(
+                    what,
+                    "write them as `quorate export` has them, or name a new subscription",
+                ));
+            }
+            Some(old) if *old != new => {
+                self.add(&path, Action::UpdateSubscription(new.settings()?), changes(old, &new))
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    fn user(&mut self, name: &str, there: Option<&User>, wanted: &User) {
+        if there.is_none() {
+            self.add(&[name], Action::CreateUser, Vec::new());
+        }
+        let (old, new) = (there.map(User::permissions).unwrap_or_default(), wanted.permissions());
+        for more in new.iter().filter(|one| !old.contains(one)) {
+            self.add(&[name], Action::Grant(more.clone()), vec![format!("+ {}", grant::shown(more))]);
+        }
+        for less in old.iter().filter(|one| !new.contains(one)) {
+            self.add(&[name], Action::Revoke(less.clone()), vec![format!("- {}", grant::shown(less))]);
+        }
+    }
+}
+
+/// The settings that differ, as the lines of a diff.
+fn changes<T: Serialize>(old: &T, new: &T) -> Vec<String> {
+    let [old, new] = [old, new].map(|one| serde_json::json!(one));
+    let names: BTreeSet<&String> =
+        [&old, &new].into_iter().filter_map(Value::as_object).flat_map(|one| one.keys()).collect();
+    let line = |sign: char, name: &str, of: &Value| {
+        let value = of.get(name)?;
+        Some(format!("{sign} {name}: {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+    };
+    let differing = names.into_iter().filter(|name| old[name] != new[name]);
+    differing.flat_map(|name| [line('-', name, &old), line('+', name, &new)]).flatten().collect()
+}

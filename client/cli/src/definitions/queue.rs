@@ -1,0 +1,76 @@
+//! The definition of a queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_client::QueueSettings;
+
+use super::subscription::Subscription;
+use super::values::{OnFull, Size, Span, given, section};
+use crate::Failure;
+
+section! {
+    Queue {
+        ttl: Option<Span>,
+        priorities: bool,
+        max_length: u64,
+        max_bytes: Size,
+        on_full: OnFull,
+        retain: Retain,
+        routes: BTreeSet<String>,
+        trace: Size,
+        subscriptions: BTreeMap<String, Subscription>,
+    }
+}
+
+section! {
+    Retain {
+        until_done: bool,
+        r#for: Option<Span>,
+        size: Size,
+        count: u64,
+        latest_per_key: bool,
+    }
+}
+
+impl Queue {
+    /// Without subscriptions, and without defaults, so that two which mean the same are equal.
+    pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
+        let retain = settings.retain;
+        Ok(Self {
+            ttl: settings.ttl.map(Span),
+            priorities: settings.priorities,
+            max_length: settings.max_length.unwrap_or(0),
+            max_bytes: Size(settings.max_bytes.unwrap_or(0)),
+            on_full: settings.on_full.unwrap_or_default().try_into()?,
+            retain: Retain {
+                until_done: retain.until_done && retain != quorate_client::Retain::until_done(),
+                r#for: retain.age.map(Span),
+                size: Size(retain.bytes.unwrap_or(0)),
+                count: retain.count.unwrap_or(0),
+                latest_per_key: retain.latest_per_key,
+            },
+            routes: settings.routes.into_iter().collect(),
+            trace: Size(settings.trace_bytes.unwrap_or(0)),
+            subscriptions: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn settings(&self) -> QueueSettings {
+        QueueSettings {
+            ttl: self.ttl.and_then(|span| given(span.0)),
+            priorities: self.priorities,
+            max_length: given(self.max_length),
+            max_bytes: given(self.max_bytes.0),
+            on_full: given(self.on_full).map(Into::into),
+            retain: quorate_client::Retain {
+                until_done: self.retain.until_done,
+                age: self.retain.r#for.map(|span| span.0),
+                bytes: given(self.retain.size.0),
+                count: given(self.retain.count),
+                latest_per_key: self.retain.latest_per_key,
+            },
+            routes: self.routes.iter().cloned().collect(),
+            trace_bytes: given(self.trace.0),
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The definition of a subscription.
+
+use quorate_client::{Filter, SubscriptionSettings};
+use serde_json::Value;
+
+use super::values::{DeliveryOrder, OnExhausted, OnFull, Span, given, section};
+use crate::sub::settings::filled;
+use crate::{Failure, json};
+
+section! {
+    Subscription {
+        order: DeliveryOrder,
+        lease: Option<Span>,
+        backoff: Option<(Span, Span)>,
+        jitter: Option<u8>,
+        max_attempts: u32,
+        on_exhausted: OnExhausted,
+        max_deaths: Option<u32>,
+        per_key_inflight: Option<u32>,
+        auto_ack: bool,
+        max_lag: u64,
+        on_lag: OnFull,
+        filter: String,
+        filter_headers: Option<Value>,
+        forward: Forward,
+    }
+}
+
+section! {
+    Forward {
+        exhausted: Option<String>,
+        parked: Option<String>,
+        expired: Option<String>,
+        dropped: Option<String>,
+    }
+}
+
+impl Subscription {
+    /// Without defaults, so that two which mean the same are equal.
+    pub(super) fn of(settings: SubscriptionSettings) -> Result<Self, Failure> {
+        fn unless<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {
+            if value == default { None } else { value }
+        }
+        let default = filled(SubscriptionSettings::default());
+        let Filter { subject, headers } = settings.filter.unwrap_or_default();
+        let quorate_client::Forward { exhausted, parked, expired, dropped } = settings.forward;
+        Ok(Self {
+            order: settings.order.try_into()?,
+            lease: unless(settings.lease, default.lease).map(Span),
+            backoff: unless(settings.backoff, default.backoff).map(|(first, last)| (Span(first), Span(last))),
+            jitter: unless(settings.jitter_percent, default.jitter_percent),
+            max_attempts: settings.max_attempts.unwrap_or(0),
+            on_exhausted: settings.on_exhausted.unwrap_or_default().try_into()?,
+            max_deaths: unless(settings.max_deaths, default.max_deaths),
+            per_key_inflight: unless(settings.per_key_inflight, default.per_key_inflight),
+            auto_ack: settings.auto_ack,
+            max_lag: settings.max_lag.unwrap_or(0),
+            on_lag: settings.on_lag.unwrap_or_default().try_into()?,
+            filter: subject,
+            filter_headers: given(headers)
+                .map(|all| json::headers(all.iter().map(|(name, value)| (&name[..], &value[..])))),
+            forward: Forward { exhausted, parked, expired, dropped },
+        })
+    }
+
+    pub(super) fn settings(&self) -> Result<SubscriptionSettings, Failure> {
+        let headers = self.filter_headers.as_ref().map(json::read_headers).transpose();
+        let headers =
+            headers.map_err(|why| Failure::usage(why, "correct filter-headers"))?.unwrap_or_default();
+        let Forward { exhausted, parked, expired, dropped } = self.forward.clone();
+        Ok(SubscriptionSettings {
+            order: self.order.into(),
+            lease: self.lease.map(|span| span.0),
+            backoff: self.backoff.map(|(first, last)| (first.0, last.0)),
+            jitter_percent: self.jitter,
+            max_attempts: given(self.max_attempts),
+            on_exhausted: given(self.on_exhausted).map(Into::into),
+            max_deaths: self.max_deaths,
+            per_key_inflight: self.per_key_inflight,
+            auto_ack: self.auto_ack,
+            max_lag: given(self.max_lag),
+            on_lag: given(self.on_lag).map(Into::into),
+            filter: given(Filter { subject: self.filter.clone(), headers }),
+            forward: quorate_client::Forward { exhausted, parked, expired, dropped },
+        })
+    }
+}

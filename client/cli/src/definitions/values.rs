@@ -1,0 +1,124 @@
+//! Values as people write them on the command line.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::units;
+
+/// `30s`, `7d`.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(super) struct Span(pub(super) Duration);
+
+impl TryFrom<String> for Span {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        units::duration(&text).map(Self)
+    }
+}
+
+impl From<Span> for String {
+    fn from(Span(duration): Span) -> Self {
+        exact(
+            units::ms(duration),
+            &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s"), (1, "ms")],
+        )
+    }
+}
+
+/// `1000`, `10GiB`.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "Value", into = "String")]
+pub(super) struct Size(pub(super) u64);
+
+impl TryFrom<Value> for Size {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        value.as_str().map_or_else(|| units::size(&value.to_string()), units::size).map(Self)
+    }
+}
+
+impl From<Size> for String {
+    fn from(Size(bytes): Size) -> Self {
+        exact(bytes, &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "B")])
+    }
+}
+
+/// In the largest unit that loses nothing.
+fn exact(number: u64, units: &[(u64, &str)]) -> String {
+    let (factor, unit) = units.iter().find(|(factor, _)| number.is_multiple_of(*factor)).unwrap_or(&(1, ""));
+    format!("{}{unit}", number / factor)
+}
+
+/// An enum of the client under the names that the command line has for it.
+macro_rules! word {
+    ($name:ident: $first:ident, $($other:ident),*) => {
+        #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub(super) enum $name {
+            #[default]
+            $first,
+            $($other,)*
+        }
+
+        impl From<$name> for quorate_client::$name {
+            fn from(word: $name) -> Self {
+                match word {
+                    $name::$first => Self::$first,
+                    $($name::$other => Self::$other,)*
+                }
+            }
+        }
+
+        impl TryFrom<quorate_client::$name> for $name {
+            type Error = crate::Failure;
+
+            fn try_from(told: quorate_client::$name) -> Result<Self, crate::Failure> {
+                match told {
+                    quorate_client::$name::$first => Ok(Self::$first),
+                    $(quorate_client::$name::$other => Ok(Self::$other),)*
+                    _ => Err(crate::Failure::new(
+                        "the cluster has a setting that this program does not know",
+                        "use the program that the nodes run",
+                    )),
+                }
+            }
+        }
+    };
+}
+
+word!(DeliveryOrder: None, Total, Key);
+word!(OnExhausted: Park, ParkKey, Block, Discard);
+word!(OnFull: Reject, DropOldest);
+word!(Resource: Queue, Subject, Key);
+word!(Permission: Publish, Consume, Peek, Redrive, Manage, Admin);
+
+/// Defaults are not written.
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// `None` for the default.
+pub(super) fn given<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}
+
+/// A part of the file. Each of its fields may be left out, and one that is not known is an error.
+macro_rules! section {
+    ($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+        #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+        pub(super) struct $name {
+            $(
+                #[serde(skip_serializing_if = "super::values::is_default")]
+                pub(super) $field: $type,
+            )*
+        }
+    };
+}
+pub(super) use section;

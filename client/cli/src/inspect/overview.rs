@@ -1,0 +1,72 @@
+//! The node, and each subscription in its state.
+
+use quorate_machine::read::{self, ReadError, Stat};
+use quorate_machine::store::Read;
+use quorate_node::offline::Stopped;
+use quorate_raft::hex;
+use serde_json::json;
+
+use crate::Failure;
+use crate::output::{Format, print_json, print_line, print_table};
+use crate::table::table;
+use crate::units::{bytes_for_people, rfc3339};
+
+pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
+    let (rows, identity) = (node.state.read(), &node.identity);
+    let (name, id, cluster_id) = (&identity.name, identity.node_id, hex(&identity.cluster_id));
+    let (first, last) = (node.log.first(), node.log.last().unwrap_or_default());
+    let committed = node.log.committed().max(node.state.flushed()).map_or(0, |id| id.index);
+    let time = rfc3339(read::now_ms(&rows).map_err(ReadError::from)?);
+    if output == Format::Json {
+        let one = |([namespace, queue, name], stat): ([String; 3], Stat)| json!({ "namespace": namespace, "queue": queue, "name": name, "length": stat.length, "parked": stat.parked, "bytes": stat.bytes });
+        return print_json(&json!({
+            "name": name,
+            "id": id,
+            "cluster_id": cluster_id,
+            "first": first,
+            "last": last.index,
+            "last_term": last.term,
+            "committed": committed,
+            "time": time,
+            "subscriptions": subscriptions(&rows)?.into_iter().map(one).collect::<Vec<_>>(),
+        }));
+    }
+    print_line(&format!("{name}, member {id} of cluster {cluster_id}, as of {time}"))?;
+    print_line(&format!(
+        "its log has entries {first} to {} (term {}), committed up to {committed} at least",
+        last.index, last.term
+    ))?;
+    let mut out = table(&["NAMESPACE", "QUEUE", "SUBSCRIPTION", "LENGTH", "PARKED", "SIZE"]);
+    for (names, stat) in subscriptions(&rows)? {
+        let figures = [stat.length.to_string(), stat.parked.to_string(), bytes_for_people(stat.bytes)];
+        out.add_row(names.into_iter().chain(figures));
+    }
+    print_table(&out)
+}
+
+/// By the names of namespace, queue and subscription.
+fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
+    let mut found = Vec::new();
+    for namespace in names(|after| read::namespaces(rows, after, 0), |one| one.name)? {
+        for queue in names(|after| read::queues(rows, &namespace, after, 0), |one| one.name)? {
+            let subs = read::subs(rows, &namespace, &queue)?.into_iter();
+            found.extend(subs.map(|sub| ([namespace.clone(), queue.clone(), sub.name], sub.stat)));
+        }
+    }
+    Ok(found)
+}
+
+/// The names on all pages of a list.
+fn names<T>(
+    page: impl Fn(&str) -> Result<(Vec<T>, bool), ReadError>,
+    name: fn(T) -> String,
+) -> Result<Vec<String>, ReadError> {
+    let mut all = Vec::new();
+    loop {
+        let (found, more) = page(all.last().map_or("", String::as_str))?;
+        all.extend(found.into_iter().map(name));
+        if !more {
+            return Ok(all);
+        }
+    }
+}

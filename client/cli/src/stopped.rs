@@ -1,0 +1,32 @@
+//! The data directory of a node that does not run.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_machine::read::ReadError;
+use quorate_node::offline::Stopped;
+use quorate_node::{Components, Config};
+use quorate_storage::{DataDir, Error};
+
+use super::Failure;
+
+/// Those of the system, but damage is an error like any other: no promise depends on this process.
+pub(super) fn parts() -> Components {
+    Components { on_fatal: Arc::new(|_| {}), ..Components::system() }
+}
+
+/// Opens it to read from it.
+pub(super) async fn open(path: &Path) -> Result<Stopped, Failure> {
+    let dir = DataDir::open_to_read(path).map_err(|error| match error {
+        Error::InUse { .. } => Failure::new(format!("{} is in use", path.display()), "stop its node first"),
+        error => Failure::new(error.to_string(), ""),
+    })?;
+    let opened = Stopped::open(&dir, &Config::new("", path), &parts()).await;
+    opened.map_err(|error| Failure::new(error.to_string(), ""))
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        Self::new(error.to_string(), "")
+    }
+}

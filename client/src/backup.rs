@@ -1,0 +1,58 @@
+//! A backup on its way from the cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::v1;
+use tonic::Streaming;
+
+use crate::error::Error;
+use crate::status::{Verdict, judge};
+
+/// The bytes of a backup, as `quorate cluster restore` reads them. Dropping it gives the backup up.
+///
+/// ```no_run
+/// # use quorate_client::Client;
+/// # use std::io::Write;
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut file = std::fs::File::create("monday.backup")?;
+/// let mut backup = client.cluster().backup(Some(50 << 20)).await?;
+/// while let Some(bytes) = backup.next().await? {
+///     file.write_all(&bytes)?;
+/// }
+/// file.sync_all()?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Backup {
+    /// After an error the stream would just end, as that of a complete backup does.
+    answers: Result<Streaming<v1::BackupResponse>, Error>,
+    timeout: Duration,
+}
+
+impl Backup {
+    pub(crate) fn new(answers: Streaming<v1::BackupResponse>, timeout: Duration) -> Self {
+        Self { answers: Ok(answers), timeout }
+    }
+
+    /// The next bytes, or `None` when the backup is complete. The node waits for a minute at most.
+    ///
+    /// # Errors
+    /// [`Error::Interrupted`] if the node gave it up, was lost, or sent nothing within the client's timeout.
+    /// The bytes so far are of no use then.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let answers = self.answers.as_mut().map_err(|error| error.clone())?;
+        let error = match tokio::time::timeout(self.timeout, answers.message()).await {
+            Ok(Ok(answer)) => return Ok(answer.map(|answer| answer.data)),
+            Ok(Err(status)) => match judge(&status) {
+                Verdict::Certain(error) => error,
+                Verdict::Elsewhere { answer, .. } | Verdict::Again { answer, .. } => {
+                    Error::Interrupted(answer)
+                }
+            },
+            Err(_) => Error::Interrupted("does not answer in time".into()),
+        };
+        self.answers = Err(error.clone());
+        Err(error)
+    }
+}

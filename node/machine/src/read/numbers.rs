@@ -1,0 +1,48 @@
+//! Where numbers go on after data was lost.
+
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
+use crate::tables::{Table, key};
+
+/// Numbers go on at a multiple of this, so that people see by a position how often data was lost before it.
+/// What JSON and databases keep exactly has room for 9,007 of them.
+const STEP: u64 = 1_000_000_000_000;
+/// So many numbers may have been given out of which this state has not heard: of a queue that takes 100,000
+/// messages a second, those of eleven days.
+const LOST_MAX: u64 = 100_000_000_000;
+
+/// Below this, a number may have been given out by members whose data is lost, if this state is all that is
+/// left: what [`BeginEpoch`](crate::command::BeginEpoch) is told. Looks at every queue and subscription.
+/// Fails like the store.
+pub fn numbers_after_loss(store: &impl Read) -> Result<u64, StoreError> {
+    let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
+    let mut highest = ids.last_producer.max(ids.last_consumer).max(ids.numbers_from);
+    let mut note = |number: u64| highest = highest.max(number);
+    let of_ends = |ends: Ends| ends.position.max(ends.token).max(ends.version);
+    let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
+    note(all.floor.map_or(0, of_ends));
+    each(store, Table::FormerNamespace, |row: Ends| note(of_ends(row)))?;
+    each(store, Table::Namespace, |row: Namespace| note(of_ends(row.ends())))?;
+    each(store, Table::Queue, |row: Queue| note(row.next_position.max(row.first_token)))?;
+    each(store, Table::Sub, |row: Sub| note(row.next_token))?;
+    Ok((highest + LOST_MAX).next_multiple_of(STEP))
+}
+
+/// No position below this is given out any more.
+pub(super) fn numbers_from(store: &impl Read) -> Result<u64, StoreError> {
+    Ok(row::get::<Ids>(store, &key::ids())?.map_or(0, |ids| ids.numbers_from))
+}
+
+fn each<T: prost::Message + Default>(
+    store: &impl Read,
+    table: Table,
+    mut what: impl FnMut(T),
+) -> Result<(), StoreError> {
+    let all = key::all(table);
+    let mut from = all.to_vec();
+    while let Some((key, value)) = store.first(&from, &all.end())? {
+        what(row::decode(&key, value)?);
+        from = [&key[..], &[0]].concat();
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! After data was lost no number is given out that may have been given out before: what only the lost part
+//! had is stale for ever, and not another message, lease or value (P2, P4).
+
+use crate::common::{World, positions};
+use quorate_machine::command::{
+    BeginEpoch, Order, Outcome as To, Put, QueueSettings, Retain, Start, StartKind, Transact, UpdateQueue,
+    Verb,
+};
+use quorate_machine::read;
+use quorate_machine::reply::Reply;
+
+const FROM: u64 = 1_000;
+
+fn lose(world: &mut World) {
+    world.one(Verb::BeginEpoch(BeginEpoch { numbers_from: FROM })).expect("it is always possible");
+}
+
+/// Writes a key. Returns its version.
+fn put(world: &mut World) -> u64 {
+    let put = vec![Put { key: "k".into(), value: "v".into(), ..Put::default() }];
+    match world.one(Verb::Transact(Transact { put, ..Transact::default() })) {
+        Ok(Reply::Transacted(done)) => done.versions[0],
+        other => panic!("it is carried out, not {other:?}"),
+    }
+}
+
+#[test]
+fn positions_tokens_versions_and_sessions_go_on_above_what_may_have_been_given_out() {
+    for order in [Order::None, Order::Key, Order::Total] {
+        let mut world = World::with_queue(order);
+        world.publish(&["a", "b", "c"]);
+        let before = world.attach(1, 1);
+        let held = world.got()[0];
+        assert_eq!(put(&mut world), 1);
+        lose(&mut world);
+        assert_eq!(world.publish(&["d"])[0].first_position, FROM);
+        let stat = world.stat();
+        assert_eq!((stat.length, stat.ready, stat.unseen, stat.published), (4, 3, 0, 4));
+        assert_eq!(put(&mut world), FROM);
+        // What was held stays so, and all others come in order.
+        world.settle_one(held, To::Ack);
+        world.detach(&before).expect("it is attached");
+        assert!(world.attach(2, 9).consumer >= FROM);
+        let got = world.got();
+        assert_eq!(positions(&got), [2, 3, FROM], "{order:?}");
+        assert!(got.iter().all(|got| got.token >= FROM), "{got:?}");
+    }
+}
+
+/// Somebody who has read more than there is left waits where it is, and is told that the rest is missing.
+#[test]
+fn a_reader_that_knows_lost_messages_goes_on_with_the_next() {
+    let mut world = World::with_queue(Order::None);
+    world.publish(&["a"]);
+    let start = Start { kind: StartKind::Position.into(), at: 5 };
+    let read = |world: &World| read::messages(&world.store, "default", "jobs", &start, 9);
+    assert!(read(&world).is_err(), "there never was such a position");
+    lose(&mut world);
+    let page = read(&world).expect("it may have been one of those that are lost");
+    assert_eq!((page.messages.len(), page.from, page.next), (0, 5, 5));
+    world.publish(&["b"]);
+    let page = read(&world).expect("there is more now");
+    assert_eq!((page.missing, page.next), (vec![(5, FROM)], FROM + 1));
+    assert_eq!(page.messages[0].position, FROM);
+}
+
+/// Where positions were left out, nothing was published: what a queue retains is counted in messages.
+#[test]
+fn what_was_left_out_counts_for_no_bound() {
+    let mut world = World::with_queue(Order::None);
+    let retain = Retain { count: 3, until_done: true, ..Retain::default() };
+    let queue = QueueSettings { retain, max_length: 5, ..QueueSettings::default() };
+    world
+        .one(Verb::UpdateQueue(UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() }))
+        .expect("it is there");
+    world.publish(&["a"]);
+    lose(&mut world);
+    world.publish(&["b"]);
+    world.attach(1, 9);
+    let start = Start { kind: StartKind::Earliest.into(), at: 0 };
+    let page = read::messages(&world.store, "default", "jobs", &start, 9).expect("there is one");
+    assert_eq!(page.messages.len(), 2);
+}
+
+#[test]
+fn numbers_go_on_at_a_step_above_all_that_there_are() {
+    let mut world = World::with_queue(Order::None);
+    let next = |world: &World| read::numbers_after_loss(&world.store).expect("it can be read");
+    assert_eq!(next(&world), 1_000_000_000_000);
+    let numbers_from = next(&world);
+    world.one(Verb::BeginEpoch(BeginEpoch { numbers_from })).expect("it is possible");
+    world.publish(&["a"]);
+    assert_eq!(next(&world), 2_000_000_000_000, "and so at every loss, as few as there were in between");
+    assert_eq!(read::data_loss_epoch(&world.store).expect("it can be read"), 1);
+}

@@ -1,0 +1,81 @@
+//! The task that compacts and scrubs.
+
+use std::time::Duration;
+
+use quorate_storage::Error;
+use quorate_storage::state::Scrub;
+
+use super::{HAND_OVER_TIMEOUT, Replica};
+use crate::throttle::Throttle;
+use crate::upkeep::{Last, SoFar, Upkeep, Work};
+
+/// A question waits so long for the end: less than a client waits before it asks another node, too.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+fn running(last: &Last) -> Option<Upkeep> {
+    match last {
+        Some((upkeep, Ok(SoFar { done: false, .. }))) => Some(*upkeep),
+        _ => None,
+    }
+}
+
+impl Replica {
+    /// Begins the work, unless it is the one that was asked for last. Returns how far it is after a moment.
+    ///
+    /// # Errors
+    /// Why it is not done, as the rest of a sentence that begins with this node's name.
+    pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
+        self.0.upkeep.send_if_modified(|last| {
+            let begins = running(last).is_none() && last.as_ref().is_none_or(|(last, _)| *last != asked);
+            if begins {
+                *last = Some((asked, Ok(SoFar::default())));
+            }
+            begins
+        });
+        let mut last = self.0.upkeep.subscribe();
+        drop(tokio::time::timeout(PATIENCE, last.wait_for(|last| running(last) != Some(asked))).await);
+        let outcome = last.borrow().clone().filter(|(upkeep, _)| *upkeep == asked);
+        outcome.ok_or("is busy with another compaction or scrub")?.1
+    }
+
+    /// Does what is asked for, until the replica stops.
+    pub(super) async fn keep_up(self) {
+        let mut last = self.0.upkeep.subscribe();
+        while last.wait_for(|last| running(last).is_some()).await.is_ok() {
+            let Some(upkeep) = running(&last.borrow()) else { continue };
+            let outcome = match upkeep.work {
+                Work::Compact => self.compact().await.map_err(|e| format!("was not compacted: {e}")),
+                Work::Scrub { bytes_per_second } => {
+                    self.scrub(upkeep, bytes_per_second).await.map_err(|e| format!("was not scrubbed: {e}"))
+                }
+            };
+            self.0.upkeep.send_replace(Some((upkeep, outcome.map(|bytes| SoFar { done: true, bytes }))));
+        }
+    }
+
+    /// Applying may have to wait meanwhile, so another member leads. The log goes on, and counts for the
+    /// majority.
+    async fn compact(&self) -> Result<u64, Error> {
+        self.0.health.set_compacting(true);
+        self.hand_over(HAND_OVER_TIMEOUT).await;
+        let before = self.0.state.file_bytes();
+        let done = self.0.state.compact().await;
+        self.0.health.set_compacting(false);
+        done?;
+        let freed_bytes = before.saturating_sub(self.0.state.file_bytes());
+        tracing::info!(freed_bytes, "the state is compacted");
+        Ok(freed_bytes)
+    }
+
+    async fn scrub(&self, upkeep: Upkeep, bytes_per_second: u64) -> Result<u64, Error> {
+        let (mut scrub, mut throttle) = (Scrub::default(), Throttle::new(bytes_per_second));
+        while !scrub.is_done() {
+            let before = scrub.bytes;
+            scrub = self.0.state.scrub(scrub).await?;
+            self.0.upkeep.send_replace(Some((upkeep, Ok(SoFar { done: false, bytes: scrub.bytes }))));
+            throttle.pass(scrub.bytes - before).await;
+        }
+        tracing::info!(checked_bytes = scrub.bytes, "the scrub has found no damage");
+        Ok(scrub.bytes)
+    }
+}

@@ -1,0 +1,53 @@
+//! Keeps work in the background to a rate.
+
+use std::time::Duration;
+
+use quorate_terms::limits::RATE_MIN;
+use tokio::time::Instant;
+
+/// So much time that was not used is made up for: timers fire late.
+const SLACK: Duration = Duration::from_millis(50);
+
+/// See the module.
+pub struct Throttle {
+    bytes_per_second: u64,
+    paid_until: Instant,
+}
+
+impl Throttle {
+    /// 0 means no limit, and less than [`RATE_MIN`] means that.
+    pub fn new(bytes_per_second: u64) -> Self {
+        Self { bytes_per_second, paid_until: Instant::now() }
+    }
+
+    /// Waits for the time that so many bytes take.
+    pub async fn pass(&mut self, bytes: u64) {
+        if self.bytes_per_second == 0 {
+            return;
+        }
+        let unused = self.paid_until.elapsed().saturating_sub(SLACK);
+        let nanos = bytes.saturating_mul(1_000_000_000) / self.bytes_per_second.max(RATE_MIN);
+        self.paid_until += unused + Duration::from_nanos(nanos);
+        if self.paid_until > Instant::now() {
+            tokio::time::sleep_until(self.paid_until).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_is_kept_and_a_pause_buys_no_burst() {
+        let mut throttle = Throttle::new(1_000_000);
+        for expected_ms in [1000, 950] {
+            let began = Instant::now();
+            for _ in 0..4000 {
+                throttle.pass(250).await;
+            }
+            assert!(began.elapsed().as_millis().abs_diff(expected_ms) <= 2, "{:?}", began.elapsed());
+            tokio::time::sleep(Duration::from_secs(60)).await;
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Long work on a node's own files. It goes on whether or not anybody waits, and whoever does asks again and
+//! again: so no call is long, and a repeated one is harmless.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::peer::v1 as wire;
+
+use crate::peers::{self, Me};
+use crate::transport::Transport;
+
+/// What is to be done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    /// Free pages of the state go back to the file system.
+    Compact,
+    /// The log and the state are read and checked.
+    Scrub {
+        /// 0: no limit.
+        bytes_per_second: u64,
+    },
+}
+
+/// One piece of work. A replica does one at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Upkeep {
+    /// Chosen by whoever asks. The same again asks how far it is.
+    pub id: u64,
+    /// What is to be done.
+    pub work: Work,
+}
+
+/// How far it is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SoFar {
+    /// It is over.
+    pub done: bool,
+    /// Bytes that were given back, or checked.
+    pub bytes: u64,
+}
+
+/// The work that was asked for last, and what has come of it.
+pub(crate) type Last = Option<(Upkeep, Result<SoFar, String>)>;
+
+impl From<&wire::UpkeepRequest> for Upkeep {
+    fn from(request: &wire::UpkeepRequest) -> Self {
+        let scrub = Work::Scrub { bytes_per_second: request.bytes_per_second };
+        Self { id: request.id, work: if request.scrubs { scrub } else { Work::Compact } }
+    }
+}
+
+/// What [`ask_for_upkeep`] is answered.
+pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
+    match outcome {
+        Ok(SoFar { done, bytes }) => wire::UpkeepResponse { done, bytes, problem: String::new() },
+        Err(problem) => wire::UpkeepResponse { problem, ..wire::UpkeepResponse::default() },
+    }
+}
+
+/// Asks another member for it.
+///
+/// # Errors
+/// Why it is not done, as the rest of a sentence that begins with the member's name.
+pub async fn ask_for_upkeep(
+    transport: &Arc<dyn Transport>,
+    me: &Me,
+    (member, peer_addr): (u64, &str),
+    Upkeep { id, work }: Upkeep,
+    deadline: Duration,
+) -> Result<SoFar, String> {
+    let (scrubs, bytes_per_second) = match work {
+        Work::Compact => (false, 0),
+        Work::Scrub { bytes_per_second } => (true, bytes_per_second),
+    };
+    let request = wire::UpkeepRequest { route: Some(me.route(member, 0)), id, scrubs, bytes_per_second };
+    let mut client = peers::client(transport, peer_addr);
+    let silent = |why: &str| format!("does not answer ({why}); if it has found damage, its log says where");
+    let answer = tokio::time::timeout(deadline, client.upkeep(request)).await;
+    let answer = answer.map_err(|_| silent("no answer in time"))?.map_err(|s| silent(s.message()))?;
+    let wire::UpkeepResponse { done, bytes, problem } = answer.into_inner();
+    if problem.is_empty() { Ok(SoFar { done, bytes }) } else { Err(problem) }
+}

@@ -1,0 +1,23 @@
+//! Applying entries without Raft.
+
+use quorate_machine::Versions;
+use quorate_storage::log::{Kind, Record, ShardLog};
+use quorate_storage::state::State;
+
+use crate::start_error::StartError;
+
+/// The record that follows what the state has applied. One at a time: damage then costs none before it.
+pub(super) fn next(log: &ShardLog, state: &State) -> Result<Option<Record>, StartError> {
+    let index = state.applied().last.map_or_else(|| log.first(), |id| id.index + 1);
+    Ok(log.read(index, index + 1, u64::MAX)?.pop())
+}
+
+/// Applies the commands of a record that the state's log has. The membership stays as it is.
+pub(super) fn apply(state: &State, record: &Record, versions: Versions) -> Result<(), StartError> {
+    let mut writer = state.write_entry(record.id.index, &record.payload);
+    if record.kind == Kind::Commands {
+        let failed = |e| quorate_raft::Error::Stopped(format!("entry {}: {e}", record.id.index));
+        quorate_machine::apply_as(versions, &mut writer, &record.payload).map_err(failed)?;
+    }
+    Ok(writer.commit(record.id, None)?)
+}

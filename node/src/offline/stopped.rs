@@ -1,0 +1,77 @@
+//! The log and the state of a node that does not run.
+
+use quorate_machine::Versions;
+use quorate_storage::DataDir;
+use quorate_storage::identity::Identity;
+use quorate_storage::log::{Log, ShardLog};
+use quorate_storage::state::{State, StateOptions};
+
+use super::replay;
+use crate::components::Components;
+use crate::config::Config;
+use crate::disk;
+use crate::shards::FIRST;
+use crate::start_error::StartError;
+
+/// See the module. No node can start in the directory before this is closed.
+pub struct Stopped {
+    /// Whose directory it is.
+    pub identity: Identity,
+    /// The log of the shard.
+    pub log: ShardLog,
+    /// Its state.
+    pub state: State,
+    logs: Log,
+    versions: Versions,
+}
+
+impl Stopped {
+    /// Opens a member's directory. Its state is never flushed by itself: the end of a log may not be
+    /// committed.
+    ///
+    /// # Errors
+    /// It is no member's, or its log or state cannot be opened.
+    pub async fn open(dir: &DataDir, config: &Config, parts: &Components) -> Result<Self, StartError> {
+        let identity = dir.identity().ok_or(StartError::NoCluster)?;
+        let logs = Log::open(dir, disk::log_options(config, parts), &parts.disk)?;
+        let options = StateOptions { flush_bytes: u64::MAX / 2, ..disk::state_options(config, parts) };
+        match logs.shard(FIRST).and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log))) {
+            Ok((state, log)) => Ok(Self { identity, log, state, logs, versions: parts.versions }),
+            Err(e) => {
+                logs.close().await;
+                Err(e.into())
+            }
+        }
+    }
+
+    /// Applies the rest of the log in memory, committed or not.
+    ///
+    /// # Errors
+    /// The state or an entry is damaged, or of a version that this program does not read. The state has the
+    /// entries before it then.
+    pub fn catch_up(&self) -> Result<(), StartError> {
+        let active = quorate_machine::read::active_version(&self.state.read());
+        self.check_version(active.map_err(|e| quorate_raft::Error::Stopped(e.to_string()))?)?;
+        while let Some(record) = replay::next(&self.log, &self.state)? {
+            replay::apply(&self.state, &record, self.versions)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_version(&self, active: u32) -> Result<(), quorate_raft::Error> {
+        let newer = quorate_raft::Error::NewerState { active, reads_to: self.versions.reads_to };
+        if self.versions.read(active) { Ok(()) } else { Err(newer) }
+    }
+
+    /// From now on a write that finds no room fails.
+    pub(super) fn lose_patience(&self) {
+        self.logs.lose_patience();
+        self.state.lose_patience();
+    }
+
+    /// Forgets what was applied in memory, and lets go of the files.
+    pub async fn close(self) {
+        self.state.abandon().await;
+        self.logs.close().await;
+    }
+}

@@ -1,0 +1,79 @@
+//! Compacting and scrubbing the files of a member.
+
+use std::time::Duration;
+
+use quorate_raft::{Member, ReplicaStatus, SoFar, Upkeep, Work, ask_for_upkeep};
+
+use super::access::Need;
+use super::cluster::Account;
+use super::error::{LeadError, Unfit};
+use super::lead::named;
+use super::{Context, Service};
+
+/// A member says within this how far it is.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often the leader looks for a member with too many free pages.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long it waits after a compaction that failed.
+const FAILED_PAUSE: Duration = Duration::from_secs(600);
+
+impl Service {
+    /// Has the member of this name begin the work, or say how far it is.
+    ///
+    /// # Errors
+    /// See [`LeadError`]. Any member can pass it on.
+    pub async fn upkeep(&self, context: &Context, name: &str, upkeep: Upkeep) -> Result<SoFar, LeadError> {
+        context.permit(Need::Admin)?;
+        let ((me, _), shard) = (self.member()?, self.shard(context)?);
+        let membership = shard.replica.membership();
+        let Member { id, peer } = named(&membership, name)?;
+        let so_far = match *id == me.node_id {
+            true => shard.replica.upkeep(upkeep).await,
+            false => ask_for_upkeep(&self.0.transport, me, (*id, &peer.peer_addr), upkeep, ASK_TIMEOUT).await,
+        };
+        so_far.map_err(|why| Unfit::new(name, &why).into())
+    }
+
+    /// While this node leads, it has members compacted that have more than so many bytes of free pages, one
+    /// at a time; 0: never.
+    pub fn keep_compact(&self, above_bytes: u64) {
+        if above_bytes == 0 {
+            return;
+        }
+        let service = self.clone();
+        let keeping = async move {
+            loop {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                if let Err(LeadError::Unfit(why)) = service.compact_one(above_bytes).await {
+                    tracing::warn!("{why}");
+                    tokio::time::sleep(FAILED_PAUSE).await;
+                }
+            }
+        };
+        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(keeping));
+    }
+
+    async fn compact_one(&self, above_bytes: u64) -> Result<(), LeadError> {
+        let context = self.admit_node(String::new())?;
+        let shard = self.shard(&context)?;
+        shard.check_leader()?;
+        let accounts = self.accounts(&context).await?;
+        let Some(name) = next_to_compact(&accounts, above_bytes) else { return Ok(()) };
+        let upkeep = Upkeep { id: shard.time.now_ms(), work: Work::Compact };
+        while !self.upkeep(&context, name, upkeep).await?.done {}
+        Ok(())
+    }
+}
+
+/// Nobody while a member is away or drained; the leader last. A copy costs what is in use, so more than that
+/// must be free.
+fn next_to_compact(accounts: &[Account], above_bytes: u64) -> Option<&str> {
+    let replicas = accounts.iter().map(|one| Some((one.name.as_str(), one.replicas.as_ref()?.first()?)));
+    let replicas: Vec<(&str, &ReplicaStatus)> = replicas.collect::<Option<_>>()?;
+    if replicas.iter().any(|(_, replica)| replica.drained) {
+        return None;
+    }
+    let due =
+        replicas.into_iter().filter(|(_, one)| one.state_free_bytes > above_bytes.max(one.state_bytes / 2));
+    due.min_by_key(|(_, one)| one.role == "leader").map(|(name, _)| name)
+}

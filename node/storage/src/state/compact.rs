@@ -1,0 +1,108 @@
+//! Compaction: LMDB reuses free pages and never gives them back, so the tables are copied into a new
+//! environment. That one takes the place of the old one as a snapshot's does ([`super::fresh`]).
+//!
+//! The flush actor does it, so nothing changes on disk meanwhile and the overlays fit both environments.
+
+use std::sync::Arc;
+
+use heed::PutFlags;
+use quorate_simpoint::{Bug, planted};
+
+use super::flush::Flusher;
+use super::fresh::Fresh;
+use super::{applied, row};
+use crate::error::Error;
+use crate::map::{Map, Table};
+
+/// Bytes that one transaction copies, at most one row more.
+const GROUP_BYTES: u64 = 4 << 20;
+
+/// A table that is copied.
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Rows,
+    InLog,
+}
+
+impl Part {
+    fn of(self, map: &Map) -> Table {
+        match self {
+            Part::Rows => map.rows,
+            Part::InLog => map.in_log,
+        }
+    }
+}
+
+impl Flusher {
+    pub(super) async fn compact(&mut self) -> Result<(), Error> {
+        let (old, refused) = (self.core.map(), |why: String| Error::NotCompacted { why });
+        if self.fresh.is_some() {
+            return Err(refused("it receives a snapshot, which leaves no free pages".into()));
+        }
+        // The copy must not take what the log keeps for settles.
+        let needed = old.quota(0).used_bytes;
+        let free = old.look().free_bytes.saturating_sub(self.core.log.reserve_bytes());
+        let no_room = || {
+            refused(format!("the copy takes about {needed} bytes, and its disk has {free} above the reserve"))
+        };
+        if needed > free {
+            return Err(no_room());
+        }
+        let mut fresh = Fresh::begin(&self.core, 0, 0)?;
+        if let Err(error) = self.copy(&old, &mut fresh).await {
+            fresh.discard();
+            return Err(if matches!(error, Error::NoRoomForSnapshot { .. }) { no_room() } else { error });
+        }
+        let (map, _) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
+        self.core.levels.write().map = Arc::new(map);
+        if old.has_lost_patience() {
+            self.core.map().lose_patience();
+        }
+        self.remove_former();
+        Ok(())
+    }
+
+    /// All of it is on disk when this returns.
+    async fn copy(&self, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
+        self.copy_part(Part::Rows, old, fresh).await?;
+        if !planted(Bug::CompactionForgetsLog) {
+            self.copy_part(Part::InLog, old, fresh).await?;
+        }
+        let applied = applied::load(old, old.view()?.txn()).map_err(|e| self.core.met(e))?;
+        let complete = |fresh: &mut Fresh| {
+            fresh.write(0, &mut |map, txn| Ok(applied::save(map, txn, &applied)?))?;
+            if planted(Bug::CompactionWithoutSync) { Ok(()) } else { fresh.map().sync() }
+        };
+        self.write(fresh, false, complete).await
+    }
+
+    async fn copy_part(&self, part: Part, old: &Map, fresh: &mut Fresh) -> Result<(), Error> {
+        // A transaction needs room for all that it adds, so in a small map it is a small one.
+        let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
+        let mut after = Vec::new();
+        while !old.has_lost_patience() {
+            let mut group = Vec::new();
+            let bytes = old.walk(part.of(old), &mut after, bytes_max, |key, value| {
+                if part == Part::Rows {
+                    row::read(self.core.shard, key, value)?;
+                }
+                group.push((key.to_vec(), value.to_vec()));
+                Ok(())
+            });
+            let bytes = bytes.map_err(|e| self.core.met(e))?;
+            if group.is_empty() {
+                return Ok(());
+            }
+            let append = |fresh: &mut Fresh| {
+                fresh.write(bytes, &mut |map, txn| {
+                    for (key, value) in &group {
+                        part.of(map).put_with_flags(txn, PutFlags::APPEND, key, value)?;
+                    }
+                    Ok(())
+                })
+            };
+            self.write(fresh, false, append).await?;
+        }
+        Err(Error::Closed)
+    }
+}

@@ -1,0 +1,58 @@
+//! Scrubbing: everything that a node keeps is read and checked, so that damage is found while the other nodes
+//! still have what it took. It goes in short steps and holds nothing in between.
+
+use super::row;
+use super::shared::Core;
+use crate::error::Error;
+
+/// Bytes that one step reads, at most one record or row more.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// How far a scrub has come. The default is its beginning.
+#[derive(Debug, Default)]
+pub struct Scrub {
+    /// Bytes that were checked.
+    pub bytes: u64,
+    at: At,
+}
+
+#[derive(Debug, Default, PartialEq)]
+enum At {
+    #[default]
+    Beginning,
+    /// It ends where the log ended at the beginning: a busy cluster writes faster than a scrub reads.
+    Log {
+        next: u64,
+        end: u64,
+    },
+    Rows {
+        after: Vec<u8>,
+    },
+    End,
+}
+
+impl Scrub {
+    /// Whether everything was checked.
+    pub fn is_done(&self) -> bool {
+        self.at == At::End
+    }
+
+    pub(super) fn step(self, core: &Core) -> Result<Scrub, Error> {
+        let (at, bytes) = match self.at {
+            At::Beginning => (At::Log { next: 0, end: core.log.durable().map_or(0, |id| id.index + 1) }, 0),
+            At::Log { next, end } if next < end => {
+                let (next, bytes) = core.log.check(next, end, STEP_BYTES).map_err(|e| core.met(e))?;
+                (At::Log { next, end }, bytes)
+            }
+            At::Log { .. } => (At::Rows { after: Vec::new() }, 0),
+            At::Rows { mut after } => {
+                let map = core.map();
+                let check = |key: &[u8], value: &[u8]| row::read(core.shard, key, value).map(drop);
+                let bytes = map.walk(map.rows, &mut after, STEP_BYTES, check).map_err(|e| core.met(e))?;
+                (if bytes == 0 { At::End } else { At::Rows { after } }, bytes)
+            }
+            At::End => (At::End, 0),
+        };
+        Ok(Scrub { bytes: self.bytes + bytes, at })
+    }
+}

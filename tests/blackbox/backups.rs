@@ -1,0 +1,227 @@
+//! P14: a cluster that is lost altogether comes back from a backup, and no number is given out twice (P4).
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorate_client::{Client, Error};
+use serde_json::Value;
+
+use crate::architecture::root;
+use crate::harness::{Cluster, S3, runtime, s, until};
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_else(|| panic!("{value} is no number"))
+}
+
+fn dir_of(cluster: &Cluster, index: usize) -> String {
+    cluster.nodes()[index].data_dir.display().to_string()
+}
+
+/// A queue `ballast` of about so many MB.
+pub fn ballast(cluster: &Cluster, megabytes: usize) {
+    cluster.quorate(&["queue", "create", "ballast"]).ok();
+    let lines = cluster.file("ballast", format!("{}\n", "b".repeat(100_000)).repeat(10 * megabytes));
+    cluster.quorate(&["publish", "ballast", "--file", &lines]).ok();
+}
+
+/// Publishes 1, 2, 3 … to two queues, each number in one transaction, and notes the last with a receipt.
+async fn count(client: Client, acknowledged: Arc<AtomicU64>) -> Result<(), Error> {
+    let [left, right] = ["left", "right"].map(|name| client.raw_queue(name));
+    for n in 1.. {
+        let body = Bytes::from(n.to_string());
+        client.transaction().publish(&left, body.clone()).publish(&right, body).commit().await?;
+        acknowledged.store(n, Ordering::SeqCst);
+    }
+    Ok(())
+}
+
+/// A new position, token and version of a key.
+fn numbers(cluster: &Cluster) -> [u64; 3] {
+    cluster.quorate(&["publish", "fenced", "m"]).ok();
+    let got = cluster.json(&["receive", "fenced", "--count", "1"]);
+    [&got["position"], &got["token"], &cluster.json(&["kv", "put", "k", "v"])["version"]].map(number)
+}
+
+#[test]
+fn a_backup_under_load_has_all_that_was_acknowledged_and_numbers_only_grow() {
+    let mut cluster = Cluster::start(3, &[]);
+    for name in ["left", "right", "fenced"] {
+        cluster.quorate(&["queue", "create", name]).ok();
+    }
+    ballast(&cluster, 2);
+    let (runtime, acknowledged, file) = (runtime(), Arc::<AtomicU64>::default(), cluster.path("backup"));
+    let load = runtime.spawn(count(cluster.client(s(30)), acknowledged.clone()));
+    let reach =
+        |n| until("load", s(60), || Some(acknowledged.load(Ordering::SeqCst)).filter(|now| *now >= n));
+    let (before, began) = (reach(100), Instant::now());
+    let made = cluster.json(&["cluster", "backup", &file, "--rate", "512KiB"]);
+    assert!(began.elapsed() > s(3), "the rate is kept");
+    assert_eq!(made, cluster.json(&["backup", "verify", &file]));
+    assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o77, 0);
+    reach(reach(0) + 10);
+    load.abort();
+
+    // The second time from the same backup: the cluster in between has given out numbers, too.
+    let mut given = numbers(&cluster);
+    for first in [1, 0] {
+        cluster.destroy();
+        let (name, dir) = (cluster.nodes()[first].name.clone(), dir_of(&cluster, first));
+        let restored = cluster.json(&["cluster", "restore", &file, "--name", &name, "--data-dir", &dir]);
+        assert!(
+            restored["former_cluster_id"] == made["cluster_id"]
+                && restored["cluster_id"] != made["cluster_id"]
+        );
+        cluster.start_all();
+        cluster.converge();
+        cluster.quorate(&["cluster", "transfer-leader"]).ok();
+        let [left, right] =
+            ["left", "right"].map(|name| cluster.quorate(&["read", name, "--body"]).ok().stdout);
+        assert_eq!(left, right, "it is the state after one entry");
+        assert!(left.lines().zip(1..).all(|(line, n)| line == n.to_string()), "in order, each once: {left}");
+        assert!((before..reach(0)).contains(&(left.lines().count() as u64)), "{before} at least: {left}");
+        let now = numbers(&cluster);
+        assert!(now.iter().zip(given).all(|(now, given)| *now > given), "{now:?} after {given:?}");
+        given = now;
+    }
+    assert!(cluster.quorate(&["cluster", "status"]).ok().stdout.contains("may have been lost: once"));
+    let audit = cluster.quorate(&["audit"]).ok().stdout;
+    assert!(audit.contains("back-up-cluster") && audit.contains("restore-cluster"), "{audit}");
+}
+
+#[test]
+fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
+    let mut cluster = Cluster::start(1, &[]);
+    ballast(&cluster, 6);
+    let (file, dir) = (cluster.path("backup"), dir_of(&cluster, 0));
+    cluster.quorate(&["cluster", "backup", &file]).ok();
+    cluster.quorate(&["cluster", "backup", &dir]).fails(1, &["no plain file"]);
+    let whole = fs::read(&file).expect("the backup");
+    let is_partial = |cluster: &Cluster| {
+        let mut files = fs::read_dir(cluster.dir()).expect("the directory").flatten();
+        files.any(|file| file.path().extension().is_some_and(|end| end == "partial"))
+    };
+    let slow = cluster.command(&["cluster", "backup", &file, "--rate", "64KiB"]).start();
+    until("the second backup to begin", s(30), || is_partial(&cluster).then_some(()));
+    assert_eq!(cluster.node(0).stop(), 0);
+    slow.wait().fails(1, &["interrupted"]);
+    assert!(fs::read(&file).expect("the first") == whole && !is_partial(&cluster));
+
+    let restore =
+        |cluster: &Cluster, file: &str| cluster.quorate(&["cluster", "restore", file, "--data-dir", &dir]);
+    restore(&cluster, &file).fails(1, &["has the data of a node"]);
+    cluster.restart(0);
+    cluster.destroy();
+    let mut altered = whole.clone();
+    altered[5_500_000] ^= 1;
+    for (bad, why) in
+        [(&whole[..whole.len() - 1], "cut short"), (&altered, "damaged"), (b"{}", "does not begin like")]
+    {
+        let bad = cluster.file("bad", bad);
+        cluster.quorate(&["backup", "verify", &bad]).fails(1, &[why]);
+        restore(&cluster, &bad).fails(1, &[why]);
+        cluster.node(0).start_in_vain().fails(1, &["did not finish"]);
+    }
+    restore(&cluster, &file).ok();
+    cluster.restart(0);
+    assert_eq!(cluster.stat("ballast", "length"), 60);
+}
+
+#[test]
+fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
+    let mut cluster = Cluster::start(1, &[]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    let (file, former) = (cluster.path("backup"), cluster.path("former"));
+    cluster.quorate(&["cluster", "backup", &file]).ok();
+    cluster.quorate(&["publish", "q", "one"]).ok();
+    let time = cluster.json(&["read", "q"])["published_at"].as_str().expect("a time").to_owned();
+    cluster.quorate(&["publish", "q", "two"]).ok();
+    let index = cluster.json(&["cluster", "status"])["last"].to_string();
+    cluster.quorate(&["queue", "purge", "q"]).ok();
+    cluster.quorate(&["publish", "q", "three"]).ok();
+    cluster.kill(0);
+    let dir = dir_of(&cluster, 0);
+    fs::rename(&dir, &former).expect("it is moved");
+    let restore = ["cluster", "restore", &file, "--data-dir", &dir, "--log-from", &former];
+    for (until, why) in [
+        (["--to-index", "99999"], "not to 99999"),
+        (["--to-time", "2001-01-01T00:00:00Z"], "after that time"),
+    ] {
+        cluster.quorate(&[&restore[..], &until].concat()).fails(1, &[why]);
+    }
+    for (until, bodies) in
+        [(&["--to-time", &time][..], "one\n"), (&["--to-index", &index], "one\ntwo\n"), (&[], "three\n")]
+    {
+        cluster.quorate(&[&restore, until].concat()).ok();
+        cluster.restart(0);
+        assert_eq!(cluster.quorate(&["read", "q", "--body"]).ok().stdout, bodies, "{until:?}");
+        cluster.quorate(&["cluster", "backup", &cluster.path("other")]).ok();
+        cluster.destroy();
+    }
+    fs::rename(cluster.path("other"), &file).expect("it is moved");
+    cluster.quorate(&restore).fails(1, &["another cluster"]);
+}
+
+#[test]
+fn leaders_back_up_to_s3_and_a_new_cluster_begins_with_that() {
+    let flags = ["--backup-to", "s3://backups/daily", "--backup-every", "3s", "--backup-keep", "2"];
+    let (mut cluster, s3) = (Cluster::prepare(3, &flags), S3::start());
+    (0..3).for_each(|index| cluster.node(index).set_env(s3.env()));
+    cluster.start_all();
+    ballast(&cluster, 9); // more than one part
+    cluster.quorate(&["cluster", "transfer-leader"]).ok();
+    let earlier = until("a backup", s(60), || Some(s3.keys()).filter(|keys| !keys.is_empty()));
+    until("two later ones in the place of those", s(120), || {
+        let keys = s3.keys();
+        (keys.len() == 2 && keys.iter().all(|key| !earlier.contains(key))).then_some(())
+    });
+    let metrics: String = cluster.nodes().iter().map(|node| node.get("/metrics").1).collect();
+    let mut times = metrics.lines().filter_map(|line| line.strip_prefix("quorate_backup_timestamp_seconds "));
+    assert!(times.any(|time| time.parse::<f64>().is_ok_and(|time| time > 1e9)), "{metrics}");
+    cluster.destroy();
+
+    let last = s3.keys().pop().expect("the latest");
+    for index in 0..3 {
+        let from = ["--restore-from".to_owned(), format!("s3://backups/{last}")];
+        let flags = [&cluster.nodes()[index].flags()[..2], &from].concat();
+        cluster.node(index).set_flags(flags);
+    }
+    cluster.start_all();
+    assert_eq!(cluster.stat("ballast", "length"), 90);
+    // The setting stays, and the founder loses its disk: it joins, and makes no second cluster.
+    cluster.kill(0);
+    fs::remove_dir_all(dir_of(&cluster, 0)).expect("it is removed");
+    cluster.quorate(&["publish", "ballast", "later"]).ok();
+    cluster.restart(0);
+    assert_eq!(cluster.stat("ballast", "length"), 91);
+}
+
+#[test]
+fn a_scheduled_backup_that_fails_is_counted_and_tried_again() {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let folder = scratch.path().join("not mounted yet");
+    let cluster = Cluster::start(1, &["--backup-to", &folder.display().to_string(), "--backup-every", "1s"]);
+    let has_failed = || !cluster.nodes()[0].get("/metrics").1.contains("quorate_failed_backups_total 0");
+    until("a failure", s(30), || has_failed().then_some(()));
+    fs::create_dir(&folder).expect("the folder");
+    let made = until("a backup", s(30), || {
+        let mut paths = fs::read_dir(&folder).ok()?.flatten().map(|file| file.path());
+        paths.find(|path| path.extension().is_some_and(|end| end == "backup"))
+    });
+    cluster.quorate(&["backup", "verify", &made.display().to_string()]).ok();
+}
+
+/// Backups outlive programs. `tests/blackbox/golden/` keeps one of each version: none is ever written again.
+#[test]
+fn a_backup_of_the_first_version_is_restored() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let file = root().join("tests/blackbox/golden/v1.backup").display().to_string();
+    cluster.quorate(&["cluster", "restore", &file, "--data-dir", &dir_of(&cluster, 0)]).ok();
+    cluster.start_all();
+    assert_eq!(cluster.stat("orders", "parked"), 1);
+    assert_eq!(cluster.quorate(&["receive", "orders", "--count", "2", "--body"]).ok().stdout, "two\nthree\n");
+    assert_eq!(cluster.json(&["kv", "get", "order/1"])["value"], "paid");
+}

@@ -1,0 +1,102 @@
+//! `export` and `import`: the settings of a cluster live in a file.
+
+use serde_json::{Value, json};
+
+use crate::harness::{Cluster, Output};
+
+/// Every setting, each other than its default.
+const SETUP: [&str; 9] = [
+    "namespace create shop --max-queues 9 --max-bytes 1GiB",
+    "queue create no --namespace shop --priorities --ttl 90s --trace 1MiB --auto-ack",
+    "queue create z-dead --retain latest-per-key",
+    "queue create orders --order key --lease 1500ms --backoff 2s..1h --jitter 0 --max-attempts 3 --on-exhausted park-key \
+     --max-deaths 7 --per-key-inflight 2 --forward exhausted,expired=z-dead --route bills.* --route orders.>",
+    "sub create orders audit --filter orders.* --filter-header a=1 --max-lag 50 --on-lag drop-oldest",
+    "queue create 1e3 --max-length 5 --max-bytes 1000001 --on-full drop-oldest --retain for:7d --retain size:1GiB \
+     --retain count:9 --retain until-done",
+    "sub create 1e3 only --order total",
+    "sub delete 1e3 default",
+    "queue create plain",
+];
+
+fn run(cluster: &Cluster, line: &str) -> Output {
+    cluster.quorate(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn import(cluster: &Cluster, text: &str, more: &[&str]) -> Output {
+    cluster.command(&[&["import", "-", "-o", "json"], more].concat()).stdin(text.as_bytes()).run()
+}
+
+/// The settings as other verbs show them.
+fn shown(cluster: &Cluster) -> Vec<Value> {
+    let lists =
+        ["namespace list", "queue list", "queue list --namespace shop", "sub list orders", "sub list 1e3"];
+    let mut all = lists.map(|list| run(cluster, &format!("{list} -o json")).ok().lines()).concat();
+    for one in &mut all {
+        one["created_at"].take();
+        one["revision"].take();
+    }
+    all
+}
+
+#[test]
+fn what_was_exported_makes_the_same_cluster_and_then_changes_nothing() {
+    let mut cluster = Cluster::start(1, &[]);
+    SETUP.iter().for_each(|line| drop(run(&cluster, line).ok()));
+    let before = shown(&cluster);
+    assert_eq!(
+        cluster.json(&["export"])["namespaces"]["default"]["queues"]["plain"],
+        json!({ "subscriptions": { "default": {} } })
+    );
+    for text in ["export", "export -o json"].map(|line| run(&cluster, line).ok().stdout) {
+        cluster.destroy();
+        cluster.start_all();
+        let planned = import(&cluster, &text, &["--dry-run"]).ok().lines();
+        assert_eq!(run(&cluster, "queue list -o json").ok().stdout, "");
+        assert_eq!(import(&cluster, &text, &[]).ok().lines().len(), planned.len());
+        assert_eq!(shown(&cluster), before, "{text}");
+        assert_eq!(import(&cluster, &text, &[]).ok().stdout, "");
+    }
+}
+
+#[test]
+fn an_import_shows_its_changes_and_a_mistake_changes_nothing() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "queue create q --ttl 1h --max-length 5").ok();
+    run(&cluster, "queue create unnamed").ok();
+    let file = |queues: &str| format!("namespaces: {{ default: {{ queues: {{ {queues} }} }} }}");
+    import(&cluster, &file("a: {}, q: { tll: 1h }"), &[]).fails(2, &["tll"]);
+    import(&cluster, &file("a: {}, q: { ttl: soon }"), &[]).fails(2, &["soon"]);
+    import(&cluster, &file("a: {}, q: { subscriptions: { default: { order: key } } }"), &[])
+        .fails(1, &["cannot be changed"]);
+    // A default that is written out is no change.
+    let changed =
+        import(&cluster, &file("q: { ttl: 120m, subscriptions: { default: { lease: 30s } } }"), &[])
+            .ok()
+            .json();
+    let changes = ["- max-length: 5", "- ttl: 1h", "+ ttl: 2h"];
+    assert_eq!(
+        changed,
+        json!({ "action": "update", "kind": "queue", "name": "default/q", "changes": changes, "done": true })
+    );
+    assert_eq!(run(&cluster, "queue list -o json").ok().lines().len(), 2);
+}
+
+#[test]
+fn users_get_the_grants_of_the_file_and_nobody_is_locked_out() {
+    let cluster = Cluster::start(1, &[]);
+    let file = |permissions: &str| {
+        format!("users: {{ shop: {{ grants: [{{ pattern: 'order*', permissions: [{permissions}] }}] }} }}")
+    };
+    import(&cluster, &file("publish"), &[]).fails(1, &["nobody could log in"]);
+    let token = cluster.path("ada.token");
+    cluster.quorate(&["user", "create", "ada", "--admin", "--token", "laptop", "--to", &token]).ok();
+    let as_ada = ["--token-file", &token];
+    import(&cluster, &file("publish, peek"), &as_ada).ok();
+    import(&cluster, &file("consume, publish"), &as_ada).ok();
+    let exported = cluster.json(&["export", "--token-file", &token]);
+    let grant = json!({ "namespace": "default", "pattern": "order*", "permissions": ["publish", "consume"] });
+    assert_eq!(exported["users"]["shop"], json!({ "grants": [grant] }));
+    assert!(!exported.to_string().contains("laptop"));
+    assert_eq!(import(&cluster, &exported.to_string(), &as_ada).ok().stdout, "");
+}

@@ -1,0 +1,57 @@
+//! A server of S3's protocol on loopback: moto.
+
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use super::{Command, Running, ports, python, s, until};
+
+/// It has the bucket `backups`, and ends when this is dropped.
+pub struct S3 {
+    _server: Running,
+    endpoint: String,
+}
+
+fn run(args: &[&str]) -> Command {
+    static PYTHON: LazyLock<PathBuf> =
+        LazyLock::new(|| python::installed("tests/blackbox/harness/s3.txt", "s3-python"));
+    Command::of(PYTHON.to_str().expect("a path in UTF-8"), "", args).env("no_proxy", Path::new("127.0.0.1"))
+}
+
+impl S3 {
+    /// Starts it and waits until it answers.
+    pub fn start() -> Self {
+        let port = ports::free();
+        let server = run(&["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]).start();
+        until("moto listens", s(120), || TcpStream::connect(("127.0.0.1", port)).ok());
+        let s3 = Self { _server: server, endpoint: format!("http://127.0.0.1:{port}") };
+        s3.ask("PUT");
+        s3
+    }
+
+    /// What a process needs in its environment.
+    pub fn env(&self) -> Vec<(String, String)> {
+        let all = [
+            ("AWS_ENDPOINT", self.endpoint.as_str()),
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("NO_PROXY", "127.0.0.1"),
+        ];
+        all.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+    }
+
+    /// The keys in the bucket, in their order.
+    pub fn keys(&self) -> Vec<String> {
+        self.ask("GET")
+            .split("<Key>")
+            .skip(1)
+            .filter_map(|rest| Some(rest.split_once('<')?.0.to_owned()))
+            .collect()
+    }
+
+    fn ask(&self, method: &str) -> String {
+        let program = "import sys, urllib.request as u; print(u.urlopen(u.Request(sys.argv[1], method=sys.argv[2])).read())";
+        run(&["-c", program, &format!("{}/backups", self.endpoint), method]).run().ok().stdout
+    }
+}

@@ -1,0 +1,182 @@
+//! The files of a node over the years: free pages are released, damage is found, the rest can be read.
+
+use std::fs;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use crate::backups::ballast;
+use crate::harness::{Cluster, runtime, s, until};
+
+/// The files in those directories of a node whose names begin like this.
+fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
+    let list = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+    let parts = list(dir).filter(|entry| entry.file_name().to_string_lossy().starts_with(part));
+    parts.flat_map(|part| list(&part.path())).map(|file| file.path()).collect()
+}
+
+/// MB that the state of each node takes of its disk.
+fn taken(cluster: &Cluster) -> Vec<u64> {
+    let bytes = |path: PathBuf| path.metadata().map_or(0, |meta| meta.blocks() * 512);
+    cluster
+        .nodes()
+        .iter()
+        .map(|node| files(&node.data_dir, "state-").into_iter().map(bytes).sum::<u64>() >> 20)
+        .collect()
+}
+
+fn wait_for_all(cluster: &Cluster, figure: &str, holds: impl Fn(u64) -> bool) {
+    until(figure, s(90), || {
+        let status = cluster.quorate(&["cluster", "status", "-o", "json"]).lines();
+        (status.len() == 3 && status.iter().all(|one| one[figure].as_u64().is_some_and(&holds))).then_some(())
+    });
+}
+
+/// Leaves 12 MB of free pages in each state, and a message.
+fn wear(cluster: &Cluster) {
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["publish", "q", "kept"]).ok();
+    let (client, runtime, value) = (cluster.client(s(30)), runtime(), "v".repeat(60_000));
+    let keys: Vec<String> = (0..200).map(|n| n.to_string()).collect();
+    for key in &keys {
+        runtime.block_on(client.transaction().put(key, value.clone()).commit()).expect("it is written");
+    }
+    wait_for_all(cluster, "state_bytes", |bytes| bytes > 12_000_000);
+    for key in &keys {
+        runtime.block_on(client.transaction().delete(key).commit()).expect("it is deleted");
+    }
+}
+
+#[test]
+fn compaction_releases_free_pages_while_the_cluster_works() {
+    let mut cluster = Cluster::start(3, &[]);
+    wear(&cluster);
+    wait_for_all(&cluster, "state_free_bytes", |bytes| bytes > 11_000_000);
+    let (before, leader) = (taken(&cluster), cluster.leader());
+    let load =
+        cluster.command(&["bench", "pipeline", "--rate", "200", "--seconds", "3", "-o", "json"]).start();
+    let done = cluster.quorate(&["cluster", "compact", "-o", "json"]).ok().lines();
+    assert!(
+        done.len() == 3 && done.iter().all(|one| one["freed_bytes"].as_u64() > Some(10_000_000)),
+        "{done:?}"
+    );
+    let after = taken(&cluster);
+    assert!(before.iter().zip(&after).all(|(before, after)| after + 5 < *before), "{before:?} to {after:?}");
+    assert_ne!(cluster.leader(), leader, "it let another one lead");
+    assert_eq!(load.wait().ok().json()["verified"], true);
+    assert!(!cluster.quorate(&["cluster", "status"]).ok().stdout.contains("drained"));
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.converge();
+    assert_eq!(cluster.quorate(&["read", "q", "--body"]).ok().stdout, "kept\n");
+    cluster.quorate(&["cluster", "compact", "n9"]).fails(1, &["UNKNOWN_MEMBER"]);
+}
+
+#[test]
+fn members_are_compacted_past_the_watermark() {
+    let cluster = Cluster::start(3, &["--compact-above", "10MB"]);
+    wear(&cluster);
+    wait_for_all(&cluster, "state_bytes", |bytes| bytes < 5_000_000);
+}
+
+#[test]
+fn a_scrub_finds_a_flipped_bit_and_the_node_gets_everything_from_the_others() {
+    let mut cluster = Cluster::start(3, &["--rejoin"]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    for body in ["one", "a body that will rot", "three"] {
+        cluster.quorate(&["publish", "q", body]).ok();
+    }
+    assert_eq!(cluster.quorate(&["cluster", "scrub", "-o", "json"]).ok().lines().len(), 3);
+    cluster.converge();
+    let rotten = cluster.follower();
+    let (name, dir) = (cluster.nodes()[rotten].name.clone(), cluster.nodes()[rotten].data_dir.clone());
+    flip(&dir, "log", b"that will rot");
+    cluster.quorate(&["cluster", "scrub", &name]).fails(1, &["MEMBER_UNFIT", "damage"]);
+    until("the node to end", s(30), || (!cluster.node(rotten).is_running()).then_some(()));
+    cluster.node(rotten).reap();
+    assert!(cluster.nodes()[rotten].log_tail().contains("is damaged"));
+    cluster.quorate(&["cluster", "scrub"]).fails(1, &[&name, "does not answer"]);
+    cluster.node(rotten).start_in_vain().fails(1, &["set aside"]);
+    cluster.restart(rotten);
+    cluster.converge();
+    cluster.quorate(&["cluster", "scrub", &name]).ok();
+}
+
+/// Changes a bit wherever the first MB of a file has these bytes.
+fn flip(dir: &Path, part: &str, bytes: &[u8]) {
+    let mut found = 0;
+    for path in files(dir, part) {
+        let (file, mut content) =
+            (fs::File::options().read(true).write(true).open(path).expect("a file"), vec![0; 1 << 20]);
+        let length = file.read_at(&mut content, 0).expect("it is read");
+        for at in (0..length).filter(|at| content[*at..].starts_with(bytes)) {
+            file.write_all_at(&[bytes[0] ^ 1], at as u64)
+                .and_then(|()| file.sync_all())
+                .expect("it is written");
+            found += 1;
+        }
+    }
+    assert!(found > 0, "they are in {part}");
+}
+
+#[test]
+fn a_stopped_node_is_read_also_around_damage() {
+    let mut cluster = Cluster::start(1, &[]);
+    let (dir, file, restored) =
+        (cluster.nodes()[0].data_dir.display().to_string(), cluster.path("backup"), cluster.path("restored"));
+    cluster.quorate(&["inspect", &dir]).fails(1, &["stop its node first"]);
+    cluster.quorate(&["inspect", &cluster.path("")]).fails(1, &["no data directory"]);
+    cluster.quorate(&["queue", "create", "q", "--retain", "for:1h"]).ok();
+    for body in ["done", "rotten body", "waits"] {
+        cluster.quorate(&["publish", "q", body, "--key", "k"]).ok();
+    }
+    cluster.quorate(&["cluster", "backup", &file]).ok();
+    cluster.quorate(&["receive", "q", "--count", "1"]).ok();
+    let stored = cluster.quorate(&["read", "q", "-o", "json"]).ok().lines();
+    cluster.quorate(&["kv", "put", "in the log", "only"]).ok();
+    cluster.kill(0);
+    assert_eq!(cluster.json(&["inspect", &dir])["subscriptions"][0]["length"], 2);
+    assert_eq!(cluster.quorate(&["inspect", &dir, "--queue", "q"]).ok().lines(), stored);
+    assert_eq!(
+        cluster.quorate(&["inspect", &dir, "--queue", "q", "--sub", "default"]).ok().lines(),
+        stored[1..]
+    );
+    assert_eq!(cluster.json(&["inspect", &dir, "--kv"])["value"], "only");
+    cluster.quorate(&["inspect", &dir, "--queue", "none"]).fails(1, &["none"]);
+    cluster.restart(0);
+    assert_eq!(cluster.stat("q", "length"), 2);
+
+    cluster.quorate(&["cluster", "restore", &file, "--data-dir", &restored]).ok();
+    flip(Path::new(&restored), "state-", b"rotten body");
+    for _once_it_is_marked_too in 0..2 {
+        let around = cluster.quorate(&["inspect", &restored, "--queue", "q"]);
+        assert_eq!(
+            (around.code, around.lines()),
+            (1, vec![stored[0].clone(), stored[2].clone()]),
+            "{}",
+            around.stderr
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_is_sent_at_its_rate_and_its_receiver_reports_no_lost_quorum() {
+    let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
+    ballast(&cluster, 6);
+    // A restored node has no log that a new member could follow.
+    let (file, dir) = (cluster.path("backup"), cluster.nodes()[0].data_dir.display().to_string());
+    cluster.quorate(&["cluster", "backup", &file]).ok();
+    cluster.destroy();
+    cluster.quorate(&["cluster", "restore", &file, "--data-dir", &dir]).ok();
+    cluster.restart(0);
+    let (new, began) = (cluster.add("n2"), Instant::now());
+    cluster.restart(new);
+    // It knows no members before the snapshot is there, which is no lost quorum.
+    let endpoint = format!("http://{}", cluster.nodes()[new].client_addr);
+    assert_eq!(
+        cluster.quorate(&["cluster", "status", "-o", "json", "--endpoint", &endpoint]).ok().lines().len(),
+        2
+    );
+    cluster.converge();
+    assert!(began.elapsed() > s(5), "{:?}", began.elapsed());
+}
