@@ -92,6 +92,8 @@ bugs! {
     SwitchWithoutSync = "switch-without-sync", "P1";
     /// A snapshot takes the place of the state before its last rows are written.
     SwitchBeforeRows = "switch-before-rows", "P10";
+    /// A torn batch stays on disk when the next one goes to another segment.
+    TornBatchStays = "torn-batch-stays", "P1";
     /// A compacted state takes the place of the former one before it is synced.
     CompactionWithoutSync = "compaction-without-sync", "P1";
     /// A compacted state does not know which records of the log its rows need.

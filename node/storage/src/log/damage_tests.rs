@@ -112,6 +112,37 @@ fn one_wrong_byte_costs_a_write_that_was_under_way_and_nothing_else() {
     }
 }
 
+/// The batch after a torn one may be of another length, and so go to another segment.
+#[test]
+fn a_torn_batch_does_not_come_back_wherever_the_next_one_goes() {
+    let mut wrong = Vec::new();
+    for (torn, next) in [(9000, 200_000), (200_000, 100), (200_000, 200_000), (200_000, 300_000)] {
+        let all = [record(1, 0, 100_000), record(2, 1, next)];
+        let log = Written::new(&[vec![all[0].clone()], vec![record(1, 1, torn)]], false);
+        let file = log.tmp.path().join(if torn == 9000 { "log/segment-1" } else { "log/segment-2" });
+        let mut bytes = fs::read(&file).unwrap();
+        let payload = bytes.windows(100).position(|here| here == [1; 100]).unwrap();
+        bytes[payload + 5000] = 0;
+        fs::write(&file, bytes).unwrap();
+        // Files are used again, so their names say nothing of their order.
+        fs::rename(log.tmp.path().join("log/segment-2"), log.tmp.path().join("log/segment-9")).unwrap();
+        runtime().block_on(async {
+            let opened = Log::open(&member(log.tmp.path()), options(), &runner(false)).unwrap();
+            let shard = opened.shard(0).unwrap();
+            shard.append(vec![all[1].clone()], Box::new(|result| result.unwrap())).unwrap();
+            shard.wait_durable(1).await.unwrap();
+        });
+        // The second crash comes before the summary of the first segment.
+        let mut bytes = fs::read(&log.file).unwrap();
+        bytes[block(63)].fill(0);
+        match log.with(&bytes) {
+            Ok(found) if found == all => {}
+            found => wrong.push((torn, next, found.map(|found| found.len()))),
+        }
+    }
+    assert_eq!(wrong, []);
+}
+
 /// A log that goes on after a torn batch is whole again.
 #[test]
 fn what_was_torn_is_written_over() {

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use quorate_simpoint::{Bug, planted};
 
 use super::live::Live;
 use super::room::LogRoom;
@@ -54,12 +55,15 @@ pub(crate) struct Files {
     /// The highest number of a file.
     pub named: u64,
     pub size: SegmentSize,
+    /// Where a batch begins that does not count: a crash tore it, or the volume refused a part of it.
+    pub torn: Option<(Arc<Segment>, u64)>,
 }
 
 impl Files {
     /// Sees to it that so many bytes fit behind what is written, and the segment's summary behind them. What
     /// `frees` some may take what is kept for it.
     pub fn place(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
+        self.erase_torn()?;
         {
             let live = self.live.read();
             let len = live.last().map_or(0, |last| last.len);
@@ -75,8 +79,22 @@ impl Files {
         }
         let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
         let next = self.free.swap_remove(next);
-        self.live.write().push(next);
+        {
+            let mut live = self.live.write();
+            self.free.extend(live.pop_empty());
+            live.push(next);
+        }
         self.note();
+        Ok(())
+    }
+
+    /// The next batch gets the number of the torn one, but may go to another segment. Then the next start
+    /// would find two of that number.
+    fn erase_torn(&mut self) -> Result<(), Failure> {
+        if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
+            segment.erase(*at).map_err(|e| failure(segment, &e))?;
+        }
+        self.torn = None;
         Ok(())
     }
 
@@ -95,9 +113,11 @@ impl Files {
             (live.last().cloned(), live.at())
         };
         let Some(last) = last else { return Err(Failure::Full) };
-        // A file system that writes elsewhere each time may be full all the same. Nothing counts of such a
-        // batch, and the next one begins at the same place.
-        last.write(at, blocks).map_err(|e| failure(&last, &e))?;
+        // A file system that writes elsewhere each time may be full all the same.
+        if let Err(error) = last.write(at, blocks) {
+            self.torn = Some((Arc::clone(&last), at));
+            return Err(failure(&last, &error));
+        }
         self.live.write().set_at(at + blocks.len() as u64);
         self.note();
         Ok(())

@@ -25,6 +25,11 @@ impl Live {
         self.last_number()
     }
 
+    /// Takes out the last one if no batch could be written to it: its number would be missing on disk.
+    pub fn pop_empty(&mut self) -> Option<Arc<Segment>> {
+        if self.at == 0 { self.segments.pop_back().map(|(segment, _)| segment) } else { None }
+    }
+
     /// The first one gets this number, where there is none yet.
     pub fn begin(number: u32) -> Live {
         Live { first: number, ..Live::default() }

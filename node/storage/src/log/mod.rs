@@ -90,14 +90,15 @@ impl Log {
             return Err(amnesia("log/ is missing"));
         }
         let lock = claim::claim(&path, &identity)?;
-        let Recovered { live, free, named, chain, shards } = recover::recover(&path, seed(&identity))?;
+        let Recovered { live, free, named, chain, shards, torn } = recover::recover(&path, seed(&identity))?;
         if identity.voted && live.last().is_none() {
             return Err(amnesia("log/ has no batch"));
         }
         let room = Arc::new(LogRoom::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
         let size = options.segment;
-        let files = Files { dir: path, live: Arc::clone(&live), room: Arc::clone(&room), free, named, size };
+        let files =
+            Files { dir: path, live: Arc::clone(&live), room: Arc::clone(&room), free, named, size, torn };
         files.note();
         let shards = shards.into_iter().map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf)))).collect();
         let core = Arc::new(Core {

@@ -35,6 +35,8 @@ pub(crate) struct Recovered {
     pub named: u64,
     pub chain: Chain,
     pub shards: BTreeMap<ShardId, Shelf>,
+    /// Where a torn batch begins.
+    pub torn: Option<(Arc<Segment>, u64)>,
 }
 
 /// Looks through the segments in `dir`.
@@ -46,9 +48,13 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
     for (name, path) in segment::list(dir)? {
         named = named.max(name);
         let segment = Arc::new(Segment::open(&path)?);
-        match Window::new(&segment).batch(0, seed)? {
-            Some(batch) => drop(numbered.insert(batch.segment, (segment, (batch.number, batch.prev)))),
-            None => free.push(segment),
+        let Some(batch) = Window::new(&segment).batch(0, seed)? else {
+            free.push(segment);
+            continue;
+        };
+        if let Some((other, _)) = numbered.insert(batch.segment, (segment, (batch.number, batch.prev))) {
+            let what = format!("{} has the same place in the log", other.path().display());
+            return Err(Error::corrupt(path.display().to_string(), what));
         }
     }
     let last = numbered.last_key_value().map_or(0, |(number, _)| *number);
@@ -62,7 +68,7 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
             scan.segment(number, segment)?;
         }
     }
-    scan.end()?;
+    let torn = scan.end()?;
     scan.check_end(&free)?;
     for (shard, shelf) in &mut scan.shards {
         check(*shard, shelf, &scan.segments, first)?;
@@ -77,7 +83,7 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
         live.set_at(end);
     }
     let chain = if planted(Bug::NumbersBeginAgain) { Chain { number: 1, ..chain } } else { chain };
-    Ok(Recovered { live, free, named, chain, shards })
+    Ok(Recovered { live, free, named, chain, shards, torn })
 }
 
 struct Scan {
@@ -177,17 +183,18 @@ impl Scan {
         }
     }
 
-    /// Counts the last batch if it is whole, and forgets it otherwise.
-    fn end(&mut self) -> Result<(), Error> {
+    /// Counts the last batch if it is whole, and forgets it otherwise. Returns where it begins then.
+    fn end(&mut self) -> Result<Option<(Arc<Segment>, u64)>, Error> {
         let (Some((last, from)), Some(segment)) = (self.last.take(), self.segments.back()) else {
-            return Ok(());
+            return Ok(None);
         };
         if Window::new(segment).is_whole(&last)? {
             self.count(last);
-            return Ok(());
+            return Ok(None);
         }
         tracing::warn!(path = %segment.path().display(), from, "the last batch was torn by a crash: it does not count");
         self.chain = Chain { number: last.number, prev: last.prev, ..self.chain };
+        let torn = (Arc::clone(segment), from);
         if from > 0 {
             self.ends.pop();
             self.ends.push(if planted(Bug::TornTailKept) { last.end } else { from });
@@ -195,7 +202,7 @@ impl Scan {
             self.ends.pop();
             self.dropped = self.segments.pop_back();
         }
-        Ok(())
+        Ok(Some(torn))
     }
 
     /// Behind the end there must be nothing that was written later.

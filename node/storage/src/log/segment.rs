@@ -140,6 +140,11 @@ impl Segment {
         self.file.write_all_at(blocks, at)
     }
 
+    /// No batch begins there any more; on disk when this returns.
+    pub fn erase(&self, at: u64) -> io::Result<()> {
+        self.file.write_all_at(&[0; BLOCK as usize], at)
+    }
+
     /// Writes blocks at the end, which are on disk when this returns.
     pub fn write_end(&self, blocks: &[u8]) -> io::Result<()> {
         self.file.write_all_at(blocks, self.len - blocks.len() as u64)
