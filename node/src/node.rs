@@ -341,6 +341,11 @@ async fn identify(
     }
     let TakenIn { cluster_id, node_id, joined_at } = match founding {
         Founding::Found => TakenIn { cluster_id: parts.random.id(), node_id: 1, joined_at: 0 },
+        Founding::Adopted { .. } if parts.first_backup.is_some() => {
+            let problem = "the first node of --bootstrap founds an empty cluster: start all nodes with empty \
+                           directories and --restore-from";
+            return Err(StartError::Restore(problem.into()));
+        }
         Founding::Adopted { cluster_id, node_id } => TakenIn { cluster_id, node_id, joined_at: 0 },
         Founding::Late => join(config, parts, started, formation.incarnation).await?,
     };

@@ -62,15 +62,17 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_numbers_only_grow() {
     assert!(began.elapsed() > s(3), "the rate is kept");
     assert_eq!(made, cluster.json(&["backup", "verify", &file]));
     assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o77, 0);
+    let newer = cluster.path("newer");
+    cluster.quorate(&["cluster", "backup", &newer]).ok();
     reach(reach(0) + 10);
     load.abort();
 
-    // The second time from the same backup: the cluster in between has given out numbers, too.
+    // No backup knows of the numbers that the clusters in between have given out.
     let mut given = numbers(&cluster);
-    for first in [1, 0] {
+    for (first, file) in [(1, &file), (0, &newer), (0, &file)] {
         cluster.destroy();
         let (name, dir) = (cluster.nodes()[first].name.clone(), dir_of(&cluster, first));
-        let restored = cluster.json(&["cluster", "restore", &file, "--name", &name, "--data-dir", &dir]);
+        let restored = cluster.json(&["cluster", "restore", file, "--name", &name, "--data-dir", &dir]);
         assert!(
             restored["former_cluster_id"] == made["cluster_id"]
                 && restored["cluster_id"] != made["cluster_id"]
@@ -125,7 +127,10 @@ fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
         restore(&cluster, &bad).fails(1, &[why]);
         cluster.node(0).start_in_vain().fails(1, &["did not finish"]);
     }
-    restore(&cluster, &file).ok();
+    let inside = format!("{dir}/state-monday.backup");
+    fs::rename(&file, &inside).expect("it is moved");
+    restore(&cluster, &inside).ok();
+    assert!(fs::exists(inside).expect("it can be looked for"), "only a node's own files are removed");
     cluster.restart(0);
     assert_eq!(cluster.stat("ballast", "length"), 60);
 }
@@ -197,6 +202,14 @@ fn leaders_back_up_to_s3_and_a_new_cluster_begins_with_that() {
     cluster.quorate(&["publish", "ballast", "later"]).ok();
     cluster.restart(0);
     assert_eq!(cluster.stat("ballast", "length"), 91);
+}
+
+#[test]
+fn a_node_that_expects_a_backup_is_not_part_of_an_empty_cluster() {
+    let mut cluster = Cluster::prepare(2, &[]);
+    cluster.node(1).set_env(vec![("QUORATE_RESTORE_FROM".into(), "monday.backup".into())]);
+    cluster.node(0).start();
+    cluster.node(1).start_in_vain().fails(1, &["founds an empty cluster"]);
 }
 
 #[test]

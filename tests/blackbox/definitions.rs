@@ -80,6 +80,8 @@ fn an_import_shows_its_changes_and_a_mistake_changes_nothing() {
         json!({ "action": "update", "kind": "queue", "name": "default/q", "changes": changes, "done": true })
     );
     assert_eq!(run(&cluster, "queue list -o json").ok().lines().len(), 2);
+    let warned = import(&cluster, &file("q: { subscriptions: { work: {} } }"), &[]).ok().stderr;
+    assert!(warned.contains("default/q/default is not in the file"), "{warned}");
 }
 
 #[test]

@@ -68,13 +68,14 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
-        // A segment of the log that goes right after a refusal is room again: then it is filled up, too.
+        // The log drops what was purged only when room is short, so a first refusal may pass. That room is
+        // filled up, too.
         let [publish, create] =
-            until("a publish and a new queue that are refused for want of room", s(120), || {
+            until("8 MB stored, and then refusals of a publish and a new queue", s(120), || {
                 let publish = cluster.quorate(&["publish", "q", "--file", &lines, "--timeout", "20s"]);
                 tries += 1;
                 let create = || cluster.quorate(&["queue", "create", &format!("new-{tries}")]);
-                (publish.code != 0)
+                (publish.code != 0 && cluster.stat("q", "length") > 1000)
                     .then(create)
                     .filter(|create| create.code != 0)
                     .map(|create| [publish, create])
@@ -84,7 +85,6 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
         }
         assert!(create.stderr.contains("NO_SPACE"), "round {round}: {}", create.stderr);
         cluster.quorate(&["queue", "create", "q"]).ok();
-        assert!(cluster.stat("q", "length") > 1000, "there was room for something");
         fail(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();
         until("room again", s(60), || (cluster.quorate(&["publish", "q", "again"]).code == 0).then_some(()));

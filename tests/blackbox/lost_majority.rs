@@ -79,5 +79,5 @@ fn a_producer_learns_that_messages_with_receipts_are_lost() {
     let read = cluster.quorate(&["read", "q", "--body"]).ok().stdout;
     assert_eq!(read, "kept\n");
     let position = &cluster.json(&["publish", "q", "next"])["first_position"];
-    assert_eq!(position, 1_000_000_000_000_u64, "none that a lost message had");
+    assert!(position.as_u64() > Some(1_000_000_000_000), "none that a lost message had: {position}");
 }

@@ -102,6 +102,17 @@ fn a_scrub_finds_a_flipped_bit_and_the_node_gets_everything_from_the_others() {
     cluster.quorate(&["cluster", "scrub", &name]).ok();
 }
 
+#[test]
+fn a_slow_scrub_gives_way_once_nobody_waits_for_it() {
+    let cluster = Cluster::start(1, &[]);
+    ballast(&cluster, 5);
+    let (members, runtime) = (cluster.client(s(30)).cluster(), runtime());
+    let waited = runtime.block_on(async { tokio::time::timeout(s(2), members.scrub("n1", Some(1))).await });
+    assert!(waited.is_err(), "it takes more than a minute");
+    assert!(runtime.block_on(members.compact("n1")).is_err_and(|error| error.to_string().contains("busy")));
+    until("a compaction", s(30), || runtime.block_on(members.compact("n1")).ok());
+}
+
 /// Changes a bit wherever the first MB of a file has these bytes.
 fn flip(dir: &Path, part: &str, bytes: &[u8]) {
     let mut found = 0;

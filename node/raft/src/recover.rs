@@ -31,8 +31,8 @@ pub struct Survivor {
     pub peer: Peer,
     /// What the record of acts is to say.
     pub note: Note,
-    /// Positions, tokens and versions go on so much above those that [`read::numbers_after_loss`] asks for.
-    pub numbers_beyond: u64,
+    /// Its wall clock, in milliseconds since 1970.
+    pub wall_ms: u64,
 }
 
 /// Makes this node the only member, with the log that it has. The replica must not run, and the state must
@@ -82,7 +82,7 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let rows = state.read();
     let members = members_from_bytes(&rows.applied().membership).map_err(stopped)?;
     let above = members.membership().nodes().map(|(id, _)| *id).fold(survivor.id, u64::max);
-    let numbers_from = read::numbers_after_loss(&rows).map_err(stopped)? + survivor.numbers_beyond;
+    let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
     let commands = vec![
         Verb::BeginEpoch(BeginEpoch { numbers_from }).into(),
         Command { by: Some(By::default()), ..Verb::Note(survivor.note.clone()).into() },

@@ -118,6 +118,7 @@ struct Inner {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<UnderWay>,
     upkeep: watch::Sender<crate::upkeep::Last>,
+    upkeep_asked_at: Mutex<tokio::time::Instant>,
     wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 

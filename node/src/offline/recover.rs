@@ -17,15 +17,15 @@ use crate::start_error::StartError;
 /// asked for again.
 pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartError> {
     let node = Stopped::open(&DataDir::open(&config.data_dir)?, config, parts).await?;
-    let done = go_on(&node).await;
+    let done = go_on(&node, parts.clock.now_ms()).await;
     node.close().await;
     done
 }
 
-async fn go_on(node: &Stopped) -> Result<(), StartError> {
+async fn go_on(node: &Stopped, wall_ms: u64) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
     let peer = known_as(&node.state, id)?;
     let note = Note { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
-    Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, numbers_beyond: 0 }).await?)
+    Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms }).await?)
 }

@@ -22,9 +22,6 @@ use crate::config::Config;
 use crate::start_error::StartError;
 
 const NODE_ID: u64 = 1;
-/// Numbers go on so much higher for each millisecond of the backup's age. That covers a former cluster that
-/// ran for long after it, and one that was made from the same backup earlier.
-const NUMBERS_PER_MS: u64 = 1000;
 /// Entries that follow the backup are flushed when their rows take so many bytes.
 const FLUSH_BYTES: u64 = 32 << 20;
 
@@ -124,8 +121,8 @@ async fn fill(
     };
     let subject = format!("{}:{index}", hex(&head.cluster_id));
     let note = Note { act: Act::RestoreCluster.into(), subject, done: true };
-    let numbers_beyond = parts.clock.now_ms().saturating_sub(head.time_ms) * NUMBERS_PER_MS;
-    go_on_alone(&node.log, &node.state, Survivor { id: NODE_ID, peer, note, numbers_beyond }).await?;
+    go_on_alone(&node.log, &node.state, Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms() })
+        .await?;
     Ok(Restored { identity: node.identity.clone(), backup, index, time_ms })
 }
 

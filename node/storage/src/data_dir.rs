@@ -354,7 +354,8 @@ fn check_restored(path: &Path) -> Result<(), Error> {
 
 /// Whether a node has made it. A volume may have files of its own there.
 fn is_data(name: &str) -> bool {
-    [LOG, POD, DAMAGED].contains(&name) || [STATE, IDENTITY].iter().any(|start| name.starts_with(start))
+    let name = name.strip_suffix(".new").unwrap_or(name);
+    [LOG, POD, DAMAGED].contains(&name) || identity::COPIES.contains(&name) || state_of(name).is_some()
 }
 
 fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {

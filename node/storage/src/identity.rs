@@ -22,7 +22,7 @@ pub const FORMAT: u16 = 1;
 pub const NAME_BYTES_MAX: usize = 1024;
 const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
-const COPIES: [&str; 2] = ["identity.a", "identity.b"];
+pub(crate) const COPIES: [&str; 2] = ["identity.a", "identity.b"];
 
 /// Who a data directory belongs to. Cluster and node id never change; a new incarnation is a new directory.
 #[derive(Debug, Clone, PartialEq, Eq)]

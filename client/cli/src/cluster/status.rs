@@ -40,7 +40,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
         None | Some(0) => {}
         Some(times) => frame.line(&format!(
-            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says when",
+            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says from when",
             if times == 1 { "once".to_owned() } else { format!("{times} times") }
         ))?,
     }

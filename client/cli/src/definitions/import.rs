@@ -4,10 +4,10 @@ use quorate_client::{Client, Error, NewUser, Start};
 use serde_json::json;
 
 use super::document::Document;
-use super::plan::{Action, Step, plan};
+use super::plan::{Action, Step, plan, unlisted};
 use crate::Failure;
 use crate::options::Options;
-use crate::output::{Format, print_json, print_line};
+use crate::output::{Format, print_json, print_line, warn};
 use crate::units::many;
 
 #[derive(clap::Args)]
@@ -33,7 +33,13 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Failure> {
     let (wanted, client) = (read(&file)?, options.client()?);
-    let steps = plan(&Document::fetch(&client, Some(&wanted)).await?, &wanted)?;
+    let there = Document::fetch(&client, Some(&wanted)).await?;
+    let steps = plan(&there, &wanted)?;
+    for name in unlisted(&there, &wanted) {
+        warn(&format!(
+            "the subscription {name} is not in the file, and keeps messages until `quorate sub delete` removes it"
+        ));
+    }
     let count = many(steps.len() as u64, "change");
     for Step { path, action, changes } in steps {
         let ((verb, kind), name) = (words(&action), path.join("/"));

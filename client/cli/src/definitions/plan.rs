@@ -63,6 +63,21 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     Ok(plan.0)
 }
 
+/// Subscriptions that stay although the file lists others for their queue: each keeps messages stored.
+pub(super) fn unlisted(there: &Document, wanted: &Document) -> Vec<String> {
+    let mut found = Vec::new();
+    for (space, namespace) in &wanted.namespaces {
+        for (name, queue) in namespace.queues.iter().filter(|(_, queue)| !queue.subscriptions.is_empty()) {
+            let Some(old) = there.namespaces.get(space).and_then(|old| old.queues.get(name)) else {
+                continue;
+            };
+            let others = old.subscriptions.keys().filter(|sub| !queue.subscriptions.contains_key(*sub));
+            found.extend(others.map(|sub| format!("{space}/{name}/{sub}")));
+        }
+    }
+    found
+}
+
 #[derive(Default)]
 struct Plan(Vec<Step>);
 

@@ -387,8 +387,10 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
         .collect();
     same(&format!("what {name} stores"), &found, &expected)?;
     let is_sparse = queue.settings.retain.latest_per_key;
-    let is_missing =
-        |position: &u64| !queue.is_stored(*position) && (!is_sparse || *position < queue.past_to);
+    let is_lost = |position: u64| queue.positions().contains(&position) && queue.message(position).is_lost;
+    let is_missing = |position: &u64| {
+        !queue.is_stored(*position) && (!is_sparse || *position < queue.past_to || is_lost(*position))
+    };
     let expected: Vec<u64> = (1..queue.next_position()).filter(is_missing).collect();
     // Of what was superseded it is not said why it left: with others for their age, or before that.
     let is_superseded =

@@ -70,7 +70,8 @@ fn delayed<S: Store>(
         (position, _) => position,
     };
     let row = tx.queue(queue)?;
-    if !(1..row.next_position).contains(&position) {
+    let is_skipped = row.skipped.iter().any(|one| (one.from..one.to).contains(&position));
+    if is_skipped || !(1..row.next_position).contains(&position) {
         return Err(Refusal::UnknownMessage(position).into());
     }
     let mut found = Vec::new();

@@ -13,6 +13,7 @@ use crate::store::{Read, StoreError};
 use crate::subs::retain;
 use crate::tables::QueueId;
 use crate::tables::chunk::{self, Chunk};
+use crate::tables::row::Skipped;
 use crate::tables::time::now_ms;
 
 /// A stored message.
@@ -82,7 +83,7 @@ pub fn messages(
     // it.
     let missing_end = if row.settings.retain.latest_per_key { row.passed_to } else { u64::MAX };
     let page = Page { messages: Vec::new(), missing: Vec::new(), from, next: from, end };
-    let mut filling = Filling { page, missing_end, count, bytes: 0, superseded: 0 };
+    let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
     while filling.page.next < end && (filling.page.messages.len() as u64) < count {
         let at = filling.page.next;
         let chunk = chunk::at_or_after(store, id, at)?;
@@ -101,6 +102,8 @@ struct Filling {
     page: Page,
     /// From here on nothing is missing.
     missing_end: u64,
+    /// These are missing in any case.
+    skipped: Vec<Skipped>,
     count: u64,
     bytes: usize,
     superseded: usize,
@@ -113,6 +116,8 @@ impl Filling {
         if from < to {
             self.page.missing.push((from, to));
         }
+        let lost = self.skipped.iter().map(|one| (one.from.max(from).max(to), one.to.min(position)));
+        self.page.missing.extend(lost.filter(|(from, to)| from < to));
         self.page.next = self.page.next.max(position);
     }
 

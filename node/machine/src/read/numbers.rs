@@ -2,19 +2,20 @@
 
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};
-use crate::tables::{Table, key};
+use crate::tables::{Table, key, time};
 
-/// Numbers go on at a multiple of this, so that people see by a position how often data was lost before it.
-/// What JSON and databases keep exactly has room for 9,007 of them.
-const STEP: u64 = 1_000_000_000_000;
-/// So many numbers may have been given out of which this state has not heard: of a queue that takes 100,000
-/// messages a second, those of eleven days.
+/// Numbers go on at the microseconds since 1970. So they are above those of every earlier epoch, also of one
+/// of which this state knows nothing, unless that gave out a million a second all its life. JSON and
+/// databases keep them exactly until the year 2255.
+const PER_MS: u64 = 1000;
+/// Where the clock is of no help, so many numbers are left out: of a queue that takes 100,000 messages a
+/// second, those of eleven days.
 const LOST_MAX: u64 = 100_000_000_000;
 
 /// Below this, a number may have been given out by members whose data is lost, if this state is all that is
 /// left: what [`BeginEpoch`](crate::command::BeginEpoch) is told. Looks at every queue and subscription.
-/// Fails like the store.
-pub fn numbers_after_loss(store: &impl Read) -> Result<u64, StoreError> {
+/// `wall_ms` is the time in milliseconds since 1970. Fails like the store.
+pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreError> {
     let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
     let mut highest = ids.last_producer.max(ids.last_consumer).max(ids.numbers_from);
     let mut note = |number: u64| highest = highest.max(number);
@@ -25,7 +26,9 @@ pub fn numbers_after_loss(store: &impl Read) -> Result<u64, StoreError> {
     each(store, Table::Namespace, |row: Namespace| note(of_ends(row.ends())))?;
     each(store, Table::Queue, |row: Queue| note(row.next_position.max(row.first_token)))?;
     each(store, Table::Sub, |row: Sub| note(row.next_token))?;
-    Ok((highest + LOST_MAX).next_multiple_of(STEP))
+    let by_clock = wall_ms.saturating_mul(PER_MS);
+    let clock_helps = by_clock > highest && wall_ms >= time::now_ms(store)?;
+    Ok(if clock_helps { by_clock } else { by_clock.max(highest + LOST_MAX) })
 }
 
 /// No position below this is given out any more.

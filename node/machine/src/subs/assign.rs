@@ -110,7 +110,8 @@ fn assign<S: Store>(
             true => deal(tx, id, tail, room)?,
             false => true,
         };
-    let given = tx.sub(id)?.next_token - sub.next_token;
+    let first_token = sub.next_token.max(tx.numbers_from()?);
+    let given = tx.sub(id)?.next_token.saturating_sub(first_token);
     let more = stopped && has_more(tx, id, tail)?;
     if more {
         tx.rows.put(&key::unassigned(given > 0, id), Bytes::new())?;

@@ -83,13 +83,16 @@ fn what_was_left_out_counts_for_no_bound() {
 }
 
 #[test]
-fn numbers_go_on_at_a_step_above_all_that_there_are() {
+fn numbers_go_on_by_the_clock_and_above_all_that_there_are_if_that_is_wrong() {
     let mut world = World::with_queue(Order::None);
-    let next = |world: &World| read::numbers_after_loss(&world.store).expect("it can be read");
-    assert_eq!(next(&world), 1_000_000_000_000);
-    let numbers_from = next(&world);
+    let next =
+        |world: &World, wall_ms| read::numbers_after_loss(&world.store, wall_ms).expect("it can be read");
+    let wall_ms = 2_000_000_000_000;
+    let numbers_from = next(&world, wall_ms);
+    assert_eq!(numbers_from, wall_ms * 1000);
     world.one(Verb::BeginEpoch(BeginEpoch { numbers_from })).expect("it is possible");
     world.publish(&["a"]);
-    assert_eq!(next(&world), 2_000_000_000_000, "and so at every loss, as few as there were in between");
+    assert_eq!(next(&world, wall_ms + 5), numbers_from + 5000, "as from any other state at that time");
+    assert!(next(&world, wall_ms - 5) > numbers_from + 100_000_000_000);
     assert_eq!(read::data_loss_epoch(&world.store).expect("it can be read"), 1);
 }

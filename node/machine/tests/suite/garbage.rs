@@ -30,7 +30,7 @@ fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
     assert_eq!(world.delete("jobs"), Err(Refusal::UnknownQueue("jobs".into())));
 
     world.create("jobs", Order::Total).expect("the name is free");
-    let nothing = read::Stat { last_position: 3, ..read::Stat::default() };
+    let nothing = read::Stat { last_position: 3, published: 3, ..read::Stat::default() };
     assert_eq!(
         world.stat(),
         nothing,

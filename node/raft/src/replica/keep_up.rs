@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_storage::Error;
 use quorate_storage::state::Scrub;
+use tokio::time::Instant;
 
 use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
@@ -11,6 +12,8 @@ use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
 /// A question waits so long for the end: less than a client waits before it asks another node, too.
 const PATIENCE: Duration = Duration::from_millis(200);
+/// A scrub that nobody has asked about for so long gives way to other work: at a low rate it takes days.
+const FORSAKEN_AFTER: Duration = Duration::from_secs(3);
 
 fn running(last: &Last) -> Option<Upkeep> {
     match last {
@@ -26,9 +29,16 @@ impl Replica {
     /// Why it is not done, as the rest of a sentence that begins with this node's name.
     pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
         self.0.upkeep.send_if_modified(|last| {
-            let begins = running(last).is_none() && last.as_ref().is_none_or(|(last, _)| *last != asked);
+            let mut asked_at = self.0.upkeep_asked_at.lock();
+            let gives_way =
+                |other: Upkeep| other.work != Work::Compact && asked_at.elapsed() > FORSAKEN_AFTER;
+            let is_known = last.as_ref().is_some_and(|(last, _)| *last == asked);
+            let begins = !is_known && running(last).is_none_or(gives_way);
             if begins {
                 *last = Some((asked, Ok(SoFar::default())));
+            }
+            if begins || is_known {
+                *asked_at = Instant::now();
             }
             begins
         });
@@ -45,12 +55,23 @@ impl Replica {
             let Some(upkeep) = running(&last.borrow()) else { continue };
             let outcome = match upkeep.work {
                 Work::Compact => self.compact().await.map_err(|e| format!("was not compacted: {e}")),
-                Work::Scrub { bytes_per_second } => {
-                    self.scrub(upkeep, bytes_per_second).await.map_err(|e| format!("was not scrubbed: {e}"))
-                }
+                Work::Scrub { bytes_per_second } => tokio::select! {
+                    biased;
+                    _ = last.wait_for(|last| running(last) != Some(upkeep)) => continue,
+                    done = self.scrub(upkeep, bytes_per_second) => done.map_err(|e| format!("was not scrubbed: {e}")),
+                },
             };
-            self.0.upkeep.send_replace(Some((upkeep, outcome.map(|bytes| SoFar { done: true, bytes }))));
+            self.report(upkeep, outcome.map(|bytes| SoFar { done: true, bytes }));
         }
+    }
+
+    /// Unless other work has taken its place.
+    fn report(&self, upkeep: Upkeep, outcome: Result<SoFar, String>) {
+        self.0.upkeep.send_modify(|last| {
+            if running(last) == Some(upkeep) {
+                *last = Some((upkeep, outcome));
+            }
+        });
     }
 
     /// Applying may have to wait meanwhile, so another member leads. The log goes on, and counts for the
@@ -72,7 +93,7 @@ impl Replica {
         while !scrub.is_done() {
             let before = scrub.bytes;
             scrub = self.0.state.scrub(scrub).await?;
-            self.0.upkeep.send_replace(Some((upkeep, Ok(SoFar { done: false, bytes: scrub.bytes }))));
+            self.report(upkeep, Ok(SoFar { done: false, bytes: scrub.bytes }));
             throttle.pass(scrub.bytes - before).await;
         }
         tracing::info!(checked_bytes = scrub.bytes, "the scrub has found no damage");

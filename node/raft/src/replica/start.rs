@@ -96,6 +96,7 @@ impl Replica {
             tasks,
             under_way,
             upkeep: watch::Sender::new(None),
+            upkeep_asked_at: Mutex::new(tokio::time::Instant::now()),
             wall_ms,
         }));
         replica.spawn_tasks(transport);
