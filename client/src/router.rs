@@ -19,6 +19,7 @@ use crate::connect::{Address, Channel, Connector, channel};
 use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error};
 use crate::random::Random;
+use crate::silence::ASK_AGAIN;
 use crate::status::{Verdict, judge};
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
@@ -82,6 +83,13 @@ impl Failed {
     pub(crate) fn of_change(self) -> Error {
         if self.maybe_applied { self.error.unknown() } else { self.error }
     }
+}
+
+/// What the other nodes say of a leader that has gone silent.
+enum Heard {
+    Moved,
+    LeadsOn,
+    NoLeader,
 }
 
 impl Router {
@@ -206,7 +214,28 @@ impl Router {
 
     /// Asks the other nodes whether one of them leads in place of `current`, which has gone silent.
     pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
-        let address = &current.address;
+        match self.ask_others(&current.address).await {
+            Heard::Moved => return true,
+            Heard::NoLeader => return false,
+            Heard::LeadsOn => {}
+        }
+        // Trying a silent node takes a second, and that is when the others elect the next one.
+        let elected = async {
+            loop {
+                tokio::time::sleep(ASK_AGAIN).await;
+                if matches!(self.ask_others(&current.address).await, Heard::Moved) {
+                    return true;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            is_behind = self.is_behind_another_connection(current) => is_behind,
+            moved = Box::pin(elected) => moved,
+        }
+    }
+
+    async fn ask_others(&self, address: &Address) -> Heard {
         let others: Vec<Address> =
             self.known.lock().addresses.iter().filter(|other| *other != address).cloned().collect();
         let mut asking: FuturesUnordered<_> =
@@ -218,10 +247,10 @@ impl Router {
             leads_on |= leader.as_ref() == Some(address);
             if let Some(leader) = leader.filter(|leader| leader != address) {
                 self.left(address, Some(leader), "has gone silent".into());
-                return true;
+                return Heard::Moved;
             }
         }
-        leads_on && self.is_behind_another_connection(current).await
+        if leads_on { Heard::LeadsOn } else { Heard::NoLeader }
     }
 
     /// Whether a leader answers on a new channel only.

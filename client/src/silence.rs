@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// A leader that leaves what was asked unanswered for so long may be cut off: the other nodes are asked.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
 /// They elect a new one some time after they noticed: they are asked again this often.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Watches one stream.
 pub(crate) struct Silence {

@@ -108,6 +108,25 @@ async fn a_node_that_hangs_does_not_hold_up_a_question_that_others_can_answer() 
     assert!(asked_at.elapsed() < Duration::from_millis(900), "{:?}", asked_at.elapsed());
 }
 
+/// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
+#[tokio::test]
+async fn a_leader_that_is_elected_while_the_silent_one_is_tried_is_found_at_once() {
+    let (silent, next) = (Fake::start().await, Fake::start().await);
+    next.state.lock().leader_addr = Some(silent.address.clone());
+    let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
+    let client = Client::builder().endpoints(endpoints).timeout(PATIENCE).build().unwrap();
+    let producer = client.raw_queue("q").producer().open().await.unwrap();
+    (silent.state.lock().silent, silent.state.lock().hold) = (true, true);
+    next.state.lock().producer = silent.state.lock().producer.take();
+    let (began, receipt) =
+        (tokio::time::Instant::now(), producer.send(Bytes::from_static(b"a")).await.unwrap());
+    tokio::time::sleep(Duration::from_millis(1200)).await;
+    next.state.lock().leader_addr = None;
+    receipt.await.unwrap();
+    assert!(began.elapsed() < Duration::from_millis(1950), "{:?}", began.elapsed());
+    assert_eq!(next.bodies(), ["a"]);
+}
+
 /// Connects to whoever has the leader's name now.
 struct ByName(Arc<Mutex<String>>);
 
