@@ -24,7 +24,6 @@ async fn a_leader_whose_log_stands_still_lets_another_lead() {
     nodes[old].serves().await;
     nodes[old].disk.hang(true);
     let hung = Instant::now();
-    // A sync that was under way may still have let something through: what waits comes after it.
     while !others(&nodes, old).into_iter().any(Node::leads) && hung.elapsed() < Duration::from_secs(15) {
         drop(nodes[old].propose(100).await); // the others are a majority, until one of them leads
         tokio::time::sleep(Duration::from_millis(20)).await;

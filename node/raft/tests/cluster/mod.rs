@@ -52,10 +52,12 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Waits until the actor is idle: one that is in the middle of a write would go on to the next ones.
     pub fn hang(&self, hangs: bool) {
+        let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);
         if !hangs {
-            self.waiting.lock().drain(..).for_each(Waker::wake);
+            waiting.drain(..).for_each(Waker::wake);
         }
     }
 
@@ -78,7 +80,6 @@ impl DiskRunner for Runner {
                 waiting.push(cx.waker().clone());
                 return Poll::Pending;
             }
-            drop(waiting);
             actor.as_mut().poll(cx)
         });
         Threads.run(name, Box::pin(gated))
