@@ -81,7 +81,7 @@ impl Caller {
             let answer = method(channel, request.clone());
             async move { Ok(answer.await?.into_inner()) }
         };
-        Box::pin(self.router.call_any(self.deadline(), attempt)).await
+        Box::pin(self.router.call_any(None, self.deadline(), attempt)).await
     }
 
     async fn at_leader<Q: Clone, R, F>(

@@ -3,10 +3,10 @@
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 
-use crate::answers::{Act, Members, ReplicaStatus, Survivor, Versions};
+use crate::answers::{Act, Diagnosis, Member, Members, ReplicaStatus, Survivor, Versions};
 use crate::backup::Backup;
 use crate::calls::Caller;
-use crate::connect::{Channel, MESSAGE_BYTES_MAX};
+use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
 /// The cluster and its members. Any node answers questions; the leader changes members.
@@ -178,6 +178,21 @@ impl Cluster {
                 return Ok(answer.checked_bytes);
             }
         }
+    }
+
+    /// Asks a member itself, at its client address, for its settings, its log and its metrics.
+    ///
+    /// # Errors
+    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`] if it does not answer within the client's timeout;
+    /// [`Error::Protocol`] if another node answers there.
+    pub async fn diagnose(&self, member: &Member) -> Result<Diagnosis, Error> {
+        let elsewhere = || Error::Protocol(format!("{} is not at {:?}", member.name, member.client_addr));
+        let only = Address::parse(&member.client_addr).map_err(|_| elsewhere())?;
+        let diagnose = |channel| async move { grpc(channel).diagnose(v1::DiagnoseRequest {}).await };
+        let answer =
+            Box::pin(self.calls.router.call_any(Some(only), self.calls.deadline(), diagnose)).await?;
+        let v1::DiagnoseResponse { name, program, settings, log, metrics } = answer.into_inner();
+        if name == member.name { Ok(Diagnosis { program, settings, log, metrics }) } else { Err(elsewhere()) }
     }
 
     /// The administrative acts since a time, in milliseconds since 1970, in their order: the last 100,000 are

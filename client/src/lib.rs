@@ -95,9 +95,9 @@ mod users;
 mod worker;
 
 pub use answers::{
-    Act, ConsumerStat, CreatedQueue, CreatedSubscription, DiskState, Member, MemberVersions, Members,
-    MessageEvent, MessageFailure, MessageState, Obstacle, Peeked, PeekedMessage, ProducerSession, QueueInfo,
-    QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
+    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Member, MemberVersions,
+    Members, MessageEvent, MessageFailure, MessageState, Obstacle, Peeked, PeekedMessage, ProducerSession,
+    QueueInfo, QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};

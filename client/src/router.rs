@@ -171,7 +171,13 @@ impl Router {
 
     /// Makes a call that changes nothing at any node that answers. A node that is slow is not given up while
     /// the next ones are asked, too.
-    pub(crate) async fn call_any<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<T, Error>
+    /// With `only`, no other node is asked.
+    pub(crate) async fn call_any<T, F, Fut>(
+        &self,
+        only: Option<Address>,
+        deadline: Instant,
+        attempt: F,
+    ) -> Result<T, Error>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -179,7 +185,10 @@ impl Router {
         let started = Instant::now();
         let (mut backoff, mut patience) = (Backoff::new(), ATTEMPT_FIRST);
         loop {
-            let mut left: VecDeque<Address> = self.known.lock().addresses.iter().cloned().collect();
+            let mut left: VecDeque<Address> = match &only {
+                Some(only) => [only.clone()].into(),
+                None => self.known.lock().addresses.iter().cloned().collect(),
+            };
             let mut asking = FuturesUnordered::new();
             let mut next_at = Instant::now();
             while !left.is_empty() || !asking.is_empty() {

@@ -9,8 +9,8 @@ use std::marker::PhantomData;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic_prost::{ProstCodec, ProstDecoder};
 
 /// Most parts of a request: its fields, and those of its fields. A transaction at all of its limits has less
 /// than half of that.
@@ -41,15 +41,30 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = Reserving<T>;
     type Decoder = Counted<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::default())
+        Reserving(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
         Counted(ProstCodec::<T, U>::raw_decoder(BufferSettings::default()))
+    }
+}
+
+/// Encodes into room that is taken at once: a buffer that grows on the way copies what it has.
+#[derive(Debug, Clone)]
+pub struct Reserving<T>(PhantomData<T>);
+
+impl<T: Message> Encoder for Reserving<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, item: T, buf: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buf.reserve(item.encoded_len());
+        item.encode_raw(buf);
+        Ok(())
     }
 }
 

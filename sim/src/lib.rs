@@ -10,6 +10,7 @@ mod check;
 mod cli;
 #[doc(hidden)]
 pub mod disk;
+mod drills;
 mod explore;
 #[doc(hidden)]
 pub mod faults;

@@ -114,3 +114,30 @@ fn deliberate_bugs_are_caught() {
     assert!(output.status.success(), "{}", text(&output));
     assert_eq!(text(&output).lines().count(), 2 + bugs.split(',').count(), "{}", text(&output));
 }
+
+#[test]
+fn drills_are_clean_and_catch_their_bugs() {
+    let drills = [
+        ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"][..]),
+        ("recover", &["lost-numbers-reused"]),
+        ("compact", &["compaction-forgets-log", "compaction-without-sync"]),
+        ("drain", &["drain-ignored"]),
+        ("relocate", &["new-address-ignored"]),
+        ("upgrade", &["raised-too-early"]),
+        ("clock", &["own-clock-believed"]),
+        ("snapshot", &["snapshot-begins-again"]),
+    ];
+    abreast(&drills, |(drill, bugs)| {
+        let mut uncaught = bugs.to_vec();
+        for seed in ["0", "1", "2", "3"] {
+            let run = |more: &[&str]| quorate_sim(&[&["drill", drill, "--seed", seed], more].concat());
+            let output = run(&[]);
+            assert!(output.status.success(), "{drill}, seed {seed}: {}", text(&output));
+            uncaught.retain(|bug| matches!(run(&["--plant", bug]).status.code(), Some(0 | 2)));
+            if uncaught.is_empty() {
+                return;
+            }
+        }
+        panic!("{drill} does not catch {uncaught:?}");
+    });
+}

@@ -13,6 +13,7 @@ const CALLS: &[(&str, &[&str])] = &[
     ("Cluster.Audit", &["audit"]),
     ("Cluster.Backup", &["cluster backup"]),
     ("Cluster.Compact", &["cluster compact"]),
+    ("Cluster.Diagnose", &["debug bundle"]),
     ("Cluster.Drain", &["cluster drain", "cluster undrain"]),
     ("Cluster.Members", &["cluster status"]),
     ("Cluster.RaiseVersion", &["cluster version"]),

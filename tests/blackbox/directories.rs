@@ -106,7 +106,7 @@ fn a_newer_format_is_refused_and_left_alone() {
     let dir = cluster.nodes()[0].data_dir.clone();
     identity::claim_newer_format(&dir, 2);
     let before = fs::read(dir.join("identity.a")).expect("an identity");
-    refuses(&mut cluster, 0, &["has format 2", "reads up to 1", "run the newer program"]);
+    cluster.node(0).start_in_vain().fails(7, &["has format 2", "reads up to 1", "run the newer program"]);
     assert_eq!(fs::read(dir.join("identity.a")).expect("an identity"), before);
     identity::claim_newer_format(&dir, 1);
     cluster.restart(0);

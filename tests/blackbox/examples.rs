@@ -48,7 +48,7 @@ pub fn built(name: &str) -> PathBuf {
     let sources = fs::read_to_string(made_of).unwrap_or_default().replace("\\ ", "\0");
     let sources: Vec<PathBuf> =
         sources.split_whitespace().skip(1).map(|path| path.replace('\0', " ").into()).collect();
-    let own = format!("client/examples/{name}.rs");
+    let own = format!("{name}.rs");
     let fresh = |source: &PathBuf| changed(source).is_ok_and(|changed| changed <= built);
     assert!(
         sources.iter().any(|source| source.ends_with(&own)) && sources.iter().all(fresh),

@@ -25,7 +25,8 @@ const NAME_POSITIONS: [&str; 6] = [
 /// What needs a cluster that has lost most of its members.
 const RECOVERS: &str = "quorate cluster recover apply";
 /// What asks every member, and so comes before the examples whose member is gone afterwards.
-const ASKS_ALL: [&str; 4] = [
+const ASKS_ALL: [&str; 5] = [
+    "quorate debug",
     "quorate cluster version",
     "quorate cluster upgrade",
     "quorate cluster compact",

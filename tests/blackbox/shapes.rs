@@ -268,6 +268,7 @@ fn of_operations() -> Vec<Pinned> {
                 .into(),
             &["inspect {dir}/restored"],
         ),
+        ("debug bundle", "file:text missing:list-text".into(), &["debug bundle {dir}/bundle.tar"]),
         ("cluster compact", "name:text freed_bytes:number".into(), &["cluster compact n1"]),
         ("cluster scrub", "name:text checked_bytes:number".into(), &["cluster scrub n1 --rate 0"]),
         ("cluster upgrade status", upgrade.into(), &["cluster upgrade status"]),

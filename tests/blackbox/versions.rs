@@ -1,6 +1,6 @@
 //! A node that meets what its program cannot read ends and says so. There is one version so far, so a
-//! stand-in for a leader of a later program speaks to real nodes here; clusters of two programs run in the
-//! simulator.
+//! stand-in for a leader of a later program speaks to real nodes here; clusters of two programs run in
+//! `upgrades.rs` and in the simulator.
 
 use std::sync::Arc;
 

@@ -26,6 +26,7 @@ fn of_cluster() -> Vec<Call> {
         ("Cluster.Audit", Permitted, Vec::new()),
         ("Cluster.Backup", Permitted, Vec::new()),
         ("Cluster.Compact", Permitted, Vec::new()),
+        ("Cluster.Diagnose", Permitted, Vec::new()),
         ("Cluster.Drain", Permitted, v1::DrainRequest { name: "none".into(), drained: true }.encode_to_vec()),
         ("Cluster.Members", Users, Vec::new()),
         ("Cluster.RaiseVersion", Permitted, Vec::new()),

@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Queues",
         &["queue", "sub", "stat", "explain", "consumers", "producers", "namespace", "export", "import"],
     ),
-    ("The cluster", &["cluster", "health", "backup", "inspect", "bench"]),
+    ("The cluster", &["cluster", "health", "backup", "inspect", "debug", "bench"]),
     ("Who may do what", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
     ("This command", &["context", "completions", "man", "help"]),
 ];

@@ -15,6 +15,7 @@ mod completions;
 mod consumers;
 mod context;
 mod copy;
+mod debug;
 mod definitions;
 mod delayed;
 mod differs;
@@ -220,6 +221,17 @@ Examples:
     Import(definitions::import::Args),
     /// Whether the cluster is well, by the exit code: for scripts and probes.
     Health(health::Args),
+    /// Collect what is needed to investigate a problem.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  An archive to attach to a report, also under a name of your own:
+    quorate debug bundle
+    quorate debug bundle monday.tar
+"
+    )]
+    Debug(debug::Verb),
     /// Measure this cluster, and check what it promises while measuring.
     #[command(
         subcommand,
@@ -374,6 +386,7 @@ async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Export(args) => definitions::export::run(args).await,
         Verb::Import(args) => Box::pin(definitions::import::run(args)).await,
         Verb::Health(args) => health::run(args).await,
+        Verb::Debug(verb) => Box::pin(debug::run(verb)).await,
         Verb::Bench(verb) => Box::pin(bench::run(verb)).await,
         Verb::Tls(verb) => tls::run(&verb),
         Verb::Namespace(verb) => namespace::run(verb).await,

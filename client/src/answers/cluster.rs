@@ -203,8 +203,9 @@ pub struct ReplicaStatus {
     pub voter: bool,
     /// It lets others lead, see [`Cluster::drain`](crate::Cluster::drain).
     pub drained: bool,
-    /// How far its wall clock is ahead, at least, of that of the node that was asked, in milliseconds; 0
-    /// where the difference is less than the time that it took to ask.
+    /// How far its wall clock is ahead, at least, of replicated time, in milliseconds; 0 where the
+    /// difference is less than the time that it took to ask. A node that has just started, and does not know
+    /// that time yet, compares with its own clock.
     pub clock_ahead_ms: i64,
     /// How often the cluster was recovered or restored, as this replica knows: each time, acknowledged data
     /// may have been lost. See [`Cluster::recover`](crate::Cluster::recover).
@@ -213,6 +214,29 @@ pub struct ReplicaStatus {
     pub state_bytes: u64,
     /// Of these, bytes of free pages, which a compaction gives back to the file system.
     pub state_free_bytes: u64,
+}
+
+/// What a node reports of itself when a problem is investigated. The texts are for people, and may change.
+///
+/// ```no_run
+/// # use quorate_client::{Client, Error};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// for member in client.cluster().members().await?.members {
+///     print!("{}", client.cluster().diagnose(&member).await?.log);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The release of its program.
+    pub program: String,
+    /// The settings that it was started with, without credentials in URLs.
+    pub settings: String,
+    /// The last lines of its log since its start, at most 1 MiB.
+    pub log: String,
+    /// Its metrics, as OpenMetrics.
+    pub metrics: String,
 }
 
 /// A member, when it is to be decided who goes on after most of them were lost.

@@ -7,7 +7,9 @@ mod producer;
 mod queue;
 mod subscription;
 
-pub use cluster::{Act, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor, Versions};
+pub use cluster::{
+    Act, Diagnosis, DiskState, Member, MemberVersions, Members, ReplicaStatus, Role, Survivor, Versions,
+};
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueInfo, QueueStat};

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use quorate_simpoint::{Bug, planted};
 
 use crate::types::Peer;
 
@@ -62,7 +63,9 @@ impl Addresses {
 
     /// The member is there.
     pub(crate) fn found(&self, id: u64, written: &Peer, place: Place) {
-        self.moved.lock().insert(id, (Place::of(written), place));
+        if !planted(Bug::NewAddressIgnored) {
+            self.moved.lock().insert(id, (Place::of(written), place));
+        }
     }
 
     /// Puts into `written` where the member is. Returns whether that is elsewhere.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_simpoint::{Bug, planted};
 use quorate_storage::Room;
 use quorate_storage::log::ShardLog;
 use quorate_storage::state::State;
@@ -78,7 +79,7 @@ impl Health {
 
     /// From now on others are to lead, or this one may again.
     pub fn set_drained(&self, drained: bool) {
-        self.drained.store(drained, Ordering::Relaxed);
+        self.drained.store(drained && !planted(Bug::DrainIgnored), Ordering::Relaxed);
     }
 
     /// A node counts as drained while it compacts its state, whatever an operator has said.

@@ -20,6 +20,9 @@ pub enum Error {
         /// The newest that is read.
         reads_to: u32,
     },
+    /// The log has an entry that this program cannot read.
+    #[error("{0}")]
+    Unreadable(String),
     /// What the disk has kept is not what was written.
     #[error(transparent)]
     Damaged(quorate_storage::Error),

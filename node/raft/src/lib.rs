@@ -8,6 +8,8 @@
 mod account;
 mod addresses;
 mod agreement;
+mod arriving;
+mod clocks;
 mod disk_health;
 mod ending;
 mod error;
@@ -43,6 +45,7 @@ mod upkeep;
 
 pub use account::{ReplicaStatus, ask_for_account, ask_to_drain, ask_to_recover};
 pub use addresses::Place;
+pub use clocks::AgreedTime;
 pub use ending::{End, Ending};
 pub use error::Error;
 pub use formation::{Formation, FormationError, Founding};

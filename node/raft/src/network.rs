@@ -41,6 +41,7 @@ use wire_form::{answer_from_wire, append_to_wire, incomplete, rpc_error};
 
 use crate::addresses::Addresses;
 use crate::agreement::{self, Comparison};
+use crate::clocks::Clocks;
 use crate::ending::Ending;
 use crate::gate::Gate;
 use crate::meters::Meters;
@@ -105,6 +106,8 @@ pub struct Network {
     pub(crate) meters: Arc<Meters>,
     /// The wall clock.
     pub(crate) wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// Those of the others.
+    pub(crate) clocks: Clocks,
     /// What of the states of the others was compared with this one's.
     pub(crate) comparison: Comparison,
 }
@@ -266,6 +269,7 @@ impl Connection {
         if buggify("raft/network/lose_vote") {
             return Err(incomplete("a vote answer that was lost"));
         }
+        self.shared.clocks.note(self.target, answer.clock_ms);
         let vote =
             answer.vote.map(vote_from_wire).ok_or_else(|| incomplete("a vote answer without its vote"))?;
         Ok(VoteResponse::new(vote, answer.last.map(log_id_from_wire), answer.granted))
@@ -364,6 +368,7 @@ impl RaftNetworkV2<Types> for Connection {
         let answer = self.within(option.hard_ttl(), RPCTypes::AppendEntries, call).await?;
         self.shared.compare(self.target, &answer);
         if let Some(report) = &answer.report {
+            self.shared.clocks.note(self.target, report.clock_ms);
             let ahead_ms = ahead(report.clock_ms, (self.shared.wall_ms)());
             self.shared.reports.note(self.target, Report { ahead_ms, ..report_from_wire(report) });
         }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::Membership;
 use quorate_machine::command::{Batch, BeginEpoch, By, Command, GiveNodeIds, Note, Verb};
 use quorate_machine::read;
+use quorate_simpoint::{Bug, planted};
 use quorate_storage::log::{LogId, ShardLog, Vote};
 use quorate_storage::state::State;
 
@@ -83,6 +84,7 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let members = members_from_bytes(&rows.applied().membership).map_err(stopped)?;
     let above = members.membership().nodes().map(|(id, _)| *id).fold(survivor.id, u64::max);
     let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
+    let numbers_from = if planted(Bug::LostNumbersReused) { 1 } else { numbers_from };
     let commands = vec![
         Verb::BeginEpoch(BeginEpoch { numbers_from }).into(),
         Command { by: Some(By::default()), ..Verb::Note(survivor.note.clone()).into() },

@@ -26,6 +26,7 @@ pub use status::Follower;
 
 use crate::addresses::Addresses;
 use crate::agreement::Checkpoints;
+use crate::arriving::Arriving;
 use crate::disk_health::Health;
 use crate::ending::Ending;
 use crate::error::Error;
@@ -117,6 +118,7 @@ struct Inner {
     refusal: watch::Sender<Option<Shortage>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<UnderWay>,
+    arriving: Arriving,
     upkeep: watch::Sender<crate::upkeep::Last>,
     upkeep_asked_at: Mutex<tokio::time::Instant>,
     wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -204,7 +206,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn node_id(&self) -> u64 {
+    /// The id of this node.
+    pub fn node_id(&self) -> u64 {
         self.0.me.node_id
     }
 
@@ -256,6 +259,10 @@ impl Replica {
 
     pub(crate) fn addresses(&self) -> &Addresses {
         &self.0.network.addresses
+    }
+
+    pub(crate) fn arriving(&self) -> &Arriving {
+        &self.0.arriving
     }
 
     pub(crate) fn gate(&self) -> &Gate {

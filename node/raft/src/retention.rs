@@ -28,7 +28,9 @@ pub async fn run(replica: Replica) {
     let (mut asked, mut spared) = (None, Spared::default());
     loop {
         interval.tick().await;
-        let bytes_max = bound(&replica, settings.log_bytes_max);
+        let is_short = replica.log().room().is_short() || replica.state().room().is_short();
+        replica.arriving().expire(is_short);
+        let bytes_max = bound(is_short, settings.log_bytes_max);
         if let Err(e) = let_go_of_laggards(&replica, asked.take(), bytes_max) {
             tracing::warn!("the log is not looked at: {e}");
             return; // the log is damaged, and its store has stopped
@@ -83,8 +85,7 @@ impl Spared {
 
 /// The log's bound now: what is kept only so that followers who were away need no snapshot goes when room is
 /// short.
-fn bound(replica: &Replica, bytes_max: u64) -> u64 {
-    let is_short = replica.log().room().is_short() || replica.state().room().is_short();
+fn bound(is_short: bool, bytes_max: u64) -> u64 {
     if is_short { bytes_max.min(SHORT_OF_ROOM_BYTES_MAX) } else { bytes_max }
 }
 

@@ -282,9 +282,9 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let raft = self.raft(request.route.take())?;
-        let answer = raft.vote(vote_request(request)?).await.map_err(fatal)?;
-        Ok(Response::new(vote_response(answer)))
+        let replica = self.replica(request.route.take())?;
+        let answer = replica.raft().vote(vote_request(request)?).await.map_err(fatal)?;
+        Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
     async fn pre_vote(
@@ -292,9 +292,9 @@ impl Peer for PeerApi {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
-        let raft = self.raft(request.route.take())?;
-        let answer = raft.pre_vote(vote_request(request)?).await.map_err(fatal)?;
-        Ok(Response::new(vote_response(answer)))
+        let replica = self.replica(request.route.take())?;
+        let answer = replica.raft().pre_vote(vote_request(request)?).await.map_err(fatal)?;
+        Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
     type AppendStream = Pin<Box<dyn Stream<Item = Result<wire::AppendResponse, Status>> + Send>>;

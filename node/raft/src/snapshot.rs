@@ -1,20 +1,24 @@
 //! Moving a whole state to a replica whose part of the log is gone: rows in key order, in checked chunks.
-//! Here is how it is sent; `receive.rs` takes it in.
+//! Here is how it is sent; `receive.rs` takes it in. After a lost stream the sender asks what has arrived,
+//! and resumes there.
 
 mod receive;
+
+use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::peer_client::PeerClient;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_simpoint::{Bug, buggify, planted};
-use quorate_storage::state::State;
+use quorate_storage::state::{Chunks, Cursor, State};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use twox_hash::XxHash3_128;
 
+use crate::arriving::{Digest, RESUME_WITHIN};
 use crate::progress::Progress;
 use crate::throttle::Throttle;
 use crate::types::{Vote, log_id_from_store, log_id_to_wire, vote_from_wire, vote_to_wire};
@@ -25,7 +29,11 @@ pub use receive::receive;
 /// written.
 const CHUNKS_IN_FLIGHT: usize = 1;
 /// How late [`Bug::SnapshotClaimsTooMuch`] looks.
-const LATE: std::time::Duration = std::time::Duration::from_millis(100);
+const LATE: Duration = Duration::from_millis(100);
+/// A snapshot can resume after so many of the last chunks: four times what fits a stream's window.
+const MARKS_MAX: usize = 256;
+/// A receiver that cannot be reached is asked this often.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a snapshot was not sent.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +41,9 @@ pub enum NotSent {
     /// The receiver has no room for it.
     #[error("{0}")]
     Refused(String),
+    /// The connection failed.
+    #[error("{0}")]
+    Interrupted(String),
     /// Anything else.
     #[error("{0}")]
     Failed(String),
@@ -41,7 +52,12 @@ pub enum NotSent {
 impl From<Status> for NotSent {
     fn from(status: Status) -> Self {
         let what = status.message().to_owned();
-        if status.code() == Code::ResourceExhausted { NotSent::Refused(what) } else { NotSent::Failed(what) }
+        match status.code() {
+            Code::ResourceExhausted => NotSent::Refused(what),
+            // What the receiver itself answers has no source.
+            _ if std::error::Error::source(&status).is_some() => NotSent::Interrupted(what),
+            _ => NotSent::Failed(what),
+        }
     }
 }
 
@@ -78,31 +94,107 @@ pub async fn send(
         // anyway.
         version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
         bytes: snapshot.bytes(),
+        ..Default::default()
     };
-    let (tx, rx) = mpsc::channel(CHUNKS_IN_FLIGHT);
-    let part = |part| wire::SnapshotRequest { part: Some(part) };
-    let produce = async {
-        let (mut hash, mut rows) = (XxHash3_128::new(), 0);
-        let _ = tx.send(part(Part::Head(head))).await; // a closed channel shows in the answer
-        let (mut chunks, mut throttle) = (snapshot.read_ahead(), Throttle::new(bytes_per_second));
-        while let Some(chunk) = chunks.next().await.map_err(failed)? {
+    let (chunks, throttle) = (snapshot.read_ahead(), Throttle::new(bytes_per_second));
+    let mut sending = Sending { head, chunks, throttle, marks: VecDeque::new(), rows_most: 0 };
+    loop {
+        match sending.stream(client, progress).await {
+            Err(NotSent::Interrupted(why)) if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) => {
+                let arrived = tokio::time::timeout(RESUME_WITHIN, sending.ask(client)).await;
+                sending.rewind(arrived.map_err(|_| failed(&why))??).await?;
+                tracing::info!(why, "a snapshot was interrupted, and resumes");
+            }
+            done => return done,
+        }
+    }
+}
+
+/// A snapshot that is being sent.
+struct Sending {
+    head: wire::SnapshotHead,
+    chunks: Chunks,
+    throttle: Throttle,
+    /// The ends of the last chunks.
+    marks: VecDeque<Mark>,
+    /// Rows that are sent again are no progress.
+    rows_most: u64,
+}
+
+/// All that was sent up to the end of a chunk.
+#[derive(Clone, Default)]
+struct Mark {
+    digest: Digest,
+    rows: u64,
+    next: Cursor,
+}
+
+impl Sending {
+    /// Sends the rest in one stream.
+    async fn stream(
+        &mut self,
+        client: &mut PeerClient<Channel>,
+        progress: &Progress,
+    ) -> Result<Vote, NotSent> {
+        let (parts, sent) = mpsc::channel(CHUNKS_IN_FLIGHT);
+        let answer = async { client.snapshot(ReceiverStream::new(sent)).await.map_err(NotSent::from) };
+        let ((), answer) = futures::try_join!(self.produce(parts, progress), answer)?;
+        answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("an answer without a vote"))
+    }
+
+    /// A channel that is closed shows in the answer.
+    async fn produce(
+        &mut self,
+        parts: mpsc::Sender<wire::SnapshotRequest>,
+        progress: &Progress,
+    ) -> Result<(), NotSent> {
+        let send = |part| parts.send(wire::SnapshotRequest { part: Some(part) });
+        let Mark { mut digest, mut rows, .. } = self.marks.back().cloned().unwrap_or_default();
+        let _ = send(Part::Head(self.head.clone())).await;
+        while let Some(chunk) = self.chunks.next().await.map_err(failed)? {
             if buggify("raft/snapshot/give_up") {
                 return Err(failed("the transfer is given up half way"));
             }
-            throttle.pass(chunk.bytes.len() as u64).await;
-            hash.write(&chunk.bytes);
-            rows += chunk.rows;
-            if tx.send(part(Part::Chunk(chunk.bytes))).await.is_err() {
+            if buggify("raft/snapshot/interrupt") {
+                return Err(NotSent::Interrupted("the stream is lost half way".into()));
+            }
+            self.throttle.pass(chunk.bytes.len() as u64).await;
+            (digest, rows) = (digest.and(&chunk.bytes), rows + chunk.rows);
+            if self.marks.len() == MARKS_MAX {
+                self.marks.pop_front();
+            }
+            self.marks.push_back(Mark { digest, rows, next: chunk.next });
+            if send(Part::Chunk(chunk.bytes)).await.is_err() {
                 return Ok(());
             }
-            progress.note();
+            if rows > self.rows_most {
+                self.rows_most = rows;
+                progress.note();
+            }
         }
-        let digest = Bytes::copy_from_slice(&hash.finish_128().to_be_bytes());
-        let _ = tx.send(part(Part::End(wire::SnapshotEnd { rows, digest }))).await;
-        drop(tx);
-        Ok::<(), NotSent>(())
-    };
-    let answer = async { client.snapshot(ReceiverStream::new(rx)).await.map_err(NotSent::from) };
-    let ((), answer) = futures::try_join!(produce, answer)?;
-    answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("an answer without a vote"))
+        let _ = send(Part::End(wire::SnapshotEnd { rows, digest: digest.to_wire() })).await;
+        Ok(())
+    }
+
+    /// The digest of what has arrived, once the receiver can be reached.
+    async fn ask(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
+        let head = wire::SnapshotHead { asks: true, ..self.head.clone() };
+        let question = wire::SnapshotRequest { part: Some(Part::Head(head)) };
+        loop {
+            tokio::time::sleep(ASK_INTERVAL).await;
+            match client.snapshot(futures::stream::iter([question.clone()])).await.map_err(NotSent::from) {
+                Err(NotSent::Interrupted(_)) => {}
+                answer => return Ok(answer?.into_inner().arrived),
+            }
+        }
+    }
+
+    /// Goes back to the end of what has arrived.
+    async fn rewind(&mut self, arrived: Bytes) -> Result<(), NotSent> {
+        let at = self.marks.iter().position(|mark| mark.digest.to_wire() == arrived);
+        let at = at.ok_or_else(|| failed("the receiver has no part of this snapshot"))?;
+        self.marks.truncate(at + 1);
+        self.head.resumes = arrived;
+        self.chunks.rewind(self.marks[at].next.clone()).await.map_err(failed)
+    }
 }

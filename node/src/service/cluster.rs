@@ -34,8 +34,8 @@ pub struct Account {
     pub client_addr: String,
     /// Whether it votes.
     pub voter: bool,
-    /// How far its wall clock is ahead of this node's at least, in milliseconds; 0 where the difference is
-    /// less than the time that it took to ask.
+    /// How far its wall clock is ahead of replicated time at least, in milliseconds; 0 where the difference
+    /// is less than the time that it took to ask. A node that has just started compares with its own clock.
     pub clock_ahead_ms: i64,
     /// Its replicas; `None` if it does not answer.
     pub replicas: Option<Vec<ReplicaStatus>>,
@@ -57,16 +57,17 @@ impl Service {
     /// # Errors
     /// See [`Unavailable`].
     pub async fn accounts(&self, context: &Context) -> Result<Vec<Account>, Unavailable> {
-        let replica = &self.shard(context)?.replica;
-        let membership = replica.membership();
+        let shard = self.shard(context)?;
+        let membership = shard.replica.membership();
         // A new member that has not heard of itself yet knows no members, or those of long ago.
         if membership.members.is_empty() || membership.index() < self.member()?.0.joined_at {
             return Err(Unavailable::Forming);
         }
         let asked = membership.members.iter().map(async |Member { id, peer }| {
-            let asked_ms = replica.wall_ms();
+            let asked_ms = shard.time.known_ms().unwrap_or_else(|| shard.replica.wall_ms());
+            let asked_at = tokio::time::Instant::now();
             let answer = self.ask(context, (*id, &peer.peer_addr)).await;
-            let answered_ms = replica.wall_ms();
+            let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
             let replicas =
                 answer.inspect_err(|why| tracing::debug!("{} gave no account of itself: {why}", peer.name));
             let said_ms = replicas

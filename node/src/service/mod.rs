@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod consume;
 mod context;
 pub mod describe;
+pub mod diagnose;
 pub mod error;
 mod identify;
 pub mod kv;
@@ -21,6 +22,7 @@ pub mod metrics;
 mod namespaces;
 pub mod outbox;
 mod pace;
+pub mod process;
 pub mod produce;
 pub mod queues;
 pub mod read;
@@ -77,6 +79,7 @@ pub struct Service(Arc<Shared>);
 struct Shared {
     /// This node as a member.
     member: OnceLock<(Me, Members)>,
+    process: OnceLock<Arc<dyn process::Process>>,
     shards: Shards,
     transport: Arc<dyn Transport>,
     admission: Admission,
@@ -128,6 +131,7 @@ impl Service {
         let (outbox, up_to_date) = (Outbox::default(), AtomicBool::new(false));
         let shared = Shared {
             member,
+            process: OnceLock::new(),
             shards,
             transport,
             admission,

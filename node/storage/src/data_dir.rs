@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_simpoint::{Bug, planted};
 
 use crate::error::Error;
 use crate::identity::{self, Identity, sync_dir};
@@ -110,7 +111,7 @@ impl DataDir {
     /// # Errors
     /// As [`create`](DataDir::create).
     pub fn begin_restore(&self, identity: Identity) -> Result<(), Error> {
-        if self.identity().is_none() {
+        if self.identity().is_none() && !planted(Bug::HalfRestoreStarts) {
             write(self.path(), RESTORING, "")?;
         }
         self.create(identity)

@@ -217,6 +217,20 @@ bugs! {
     /// Whoever had the name of a new member stays a voter beside it.
     FormerKeepsItsVote = "former-keeps-its-vote", "P8";
 
+    // Operations.
+    /// A node that leads right after its start takes time to its own clock.
+    OwnClockBelieved = "own-clock-believed", "P4";
+    /// A snapshot that loses its stream is sent again from its beginning.
+    SnapshotBeginsAgain = "snapshot-begins-again", "P8";
+    /// A node starts in a directory whose restore was interrupted.
+    HalfRestoreStarts = "half-restore-starts", "P14";
+    /// After a restore or a recovery, numbers go on where the surviving data ends.
+    LostNumbersReused = "lost-numbers-reused", "P4";
+    /// A node that is drained stands for election and leads like any other.
+    DrainIgnored = "drain-ignored", "P8";
+    /// A member is only looked for where it was.
+    NewAddressIgnored = "new-address-ignored", "P8";
+
     // The client.
     /// A producer forgets what has no receipt when it loses its stream, and gives its numbers to what
     /// follows.

@@ -1,5 +1,6 @@
 //! The `quorate-sim` command: one verb a file.
 
+mod drill;
 mod meta;
 mod minimise;
 mod mutants;
@@ -34,6 +35,8 @@ enum Verb {
     Minimise(minimise::Args),
     /// Plants each deliberate bug in turn and shows in how many seeds it is caught.
     Mutants(mutants::Args),
+    /// Does an operator's work on a cluster under load, while the power fails.
+    Drill(drill::Args),
 }
 
 /// Runs the command line. Exit codes: 0 clean, 2 wrong command line, 10 safety, 11 liveness, 12 crash, 13 not
@@ -42,6 +45,7 @@ pub fn main() -> ExitCode {
     match Cli::parse().verb {
         Verb::Run(args) => run::run(args),
         Verb::Sweep(args) => sweep::run(args),
+        Verb::Drill(args) => drill::run(&args),
         Verb::Meta(args) => meta::run(args),
         Verb::Minimise(args) => minimise::run(args),
         Verb::Mutants(args) => mutants::run(args),

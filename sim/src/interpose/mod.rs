@@ -10,6 +10,7 @@
 
 mod clock;
 mod files;
+mod heap;
 mod random;
 mod raw;
 
@@ -21,6 +22,7 @@ pub(crate) use random::answered as drawn;
 
 pub(crate) use clock::{EPOCH_S, elapsed, real_now, set_elapsed};
 pub(crate) use files::{Hook, set_hook, unseen};
+pub(crate) use heap::heap_bytes;
 
 use std::cell::Cell;
 

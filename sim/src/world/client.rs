@@ -133,6 +133,21 @@ impl ClientHost {
         rng.shuffle(&mut known);
         // A majority, since a minority may be gone for good.
         known.truncate(rng.between(self.nodes as u64 / 2 + 1, self.nodes as u64) as usize);
+        self.connect_to(known, timeout, random, user)
+    }
+
+    /// A client that knows all nodes.
+    pub(crate) fn connect_to_all(&self, timeout: Duration) -> Result<Client, quorate_client::Error> {
+        self.connect_to((0..self.nodes).collect(), timeout, Seeded::new(self.rng()), ROOT)
+    }
+
+    fn connect_to(
+        &self,
+        known: Vec<usize>,
+        timeout: Duration,
+        random: impl quorate_client::Random,
+        user: &str,
+    ) -> Result<Client, quorate_client::Error> {
         Client::builder()
             .endpoints(known.into_iter().flat_map(|id| self.endpoints(id)))
             .timeout(timeout)

@@ -9,6 +9,7 @@ use crate::interpose::EPOCH_S;
 #[derive(Debug, Default)]
 pub(crate) struct HostClock {
     elapsed_ms: AtomicU64,
+    skipped_ms: AtomicU64,
     offset_ms: AtomicI64,
     /// Gains so many milliseconds per thousand seconds.
     drift_ppm: AtomicI64,
@@ -19,6 +20,11 @@ pub(crate) struct HostClock {
 impl HostClock {
     pub(super) fn advance(&self, elapsed: Duration) {
         self.elapsed_ms.store(elapsed.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// So much time has passed for the wall clock and for replicated time, and none for timers.
+    pub(crate) fn skip(&self, time: Duration) {
+        self.skipped_ms.fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Sets it off by this much, from the true time.
@@ -46,7 +52,7 @@ impl HostClock {
 
     /// Milliseconds since 1970, as the host believes.
     pub(crate) fn now_ms(&self) -> u64 {
-        let elapsed = self.elapsed_ms.load(Ordering::Relaxed);
+        let elapsed = self.elapsed_ms.load(Ordering::Relaxed) + self.skipped_ms.load(Ordering::Relaxed);
         (EPOCH_S * 1000 + elapsed).saturating_add_signed(self.offset_ms())
     }
 }
@@ -57,6 +63,10 @@ pub(super) struct Shown(pub(super) std::sync::Arc<HostClock>);
 impl quorate_node::clock::Clock for Shown {
     fn now_ms(&self) -> u64 {
         self.0.now_ms()
+    }
+
+    fn skipped(&self) -> Duration {
+        Duration::from_millis(self.0.skipped_ms.load(Ordering::Relaxed))
     }
 }
 

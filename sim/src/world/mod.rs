@@ -6,6 +6,7 @@ mod gate;
 mod links;
 mod net;
 mod node;
+mod phase;
 mod random;
 mod reach;
 mod runner;
@@ -14,7 +15,8 @@ pub(crate) use client::{ClientHost, GUEST, ROOT, token_of};
 pub(crate) use clock::HostClock;
 pub(crate) use gate::Gate;
 pub(crate) use net::{Latency, Net};
-pub(crate) use node::{Cause, Ended, LOG_QUEUE_BYTES, NEXT, NodeHost, Order, Phase};
+pub(crate) use node::{LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
+pub(crate) use phase::{Cause, Ended, Phase};
 pub(crate) use random::Seeded;
 pub(crate) use runner::DiskSpeed;
 

@@ -6,22 +6,24 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use quorate_machine::Versions;
 use quorate_node::config::Config;
 use quorate_node::service::Service;
 use quorate_node::shards::Shard;
-use quorate_node::{Components, Node, StartError, pod};
-use quorate_raft::Ending;
+use quorate_node::{Components, Node, StartError, offline, pod};
 use tokio::sync::{Notify, mpsc};
 
 use super::clock::Shown;
 use super::links::Links;
 use super::net::node_name;
+use super::phase::{Cause, Ended, Phase};
 use super::random::Seeded;
 use super::reach::Reach;
 use super::runner::SlowRunner;
-use super::{DiskSpeed, Gate, HostClock, WorldOptions};
+use super::{DiskSpeed, Gate, HostClock, TICK, WorldOptions};
 use crate::disk::{Disks, Image, Loss, Medium, Space};
 use crate::seed::Rng;
 
@@ -30,81 +32,6 @@ const DISK_RESERVE_BYTES: u64 = 16 << 20;
 
 /// What a node's log takes before it is on disk: little, since a run writes little.
 pub(crate) const LOG_QUEUE_BYTES: u64 = 64 << 10;
-
-/// Where a node's process is in its life.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// There is none.
-    Down,
-    /// It has not said yet that it is ready.
-    Starting,
-    /// It serves.
-    Running,
-    /// It has ended itself.
-    Ended(Ended),
-}
-
-/// Why a node has ended itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Ended {
-    pub(crate) cause: Cause,
-    /// In the node's words, for people.
-    pub(crate) says: String,
-}
-
-/// What a node's end comes of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// What its disk has is not what was written, or not its own.
-    Damaged,
-    /// Its disk was written by a later program.
-    Later,
-    /// It is no member any more.
-    Removed,
-    /// It has put its data out of the way.
-    SetAside,
-    /// Its state is not that of the others.
-    Differs,
-    /// Anything else.
-    Other,
-}
-
-impl Ended {
-    fn by_store(e: &quorate_storage::Error) -> Self {
-        let cause = match e {
-            quorate_storage::Error::NewerFormat { .. } => Cause::Later,
-            e if e.is_loss() => Cause::Damaged,
-            _ => Cause::Other,
-        };
-        Self { cause, says: e.to_string() }
-    }
-
-    fn before_it_ran(e: &StartError) -> Self {
-        let cause = match e {
-            StartError::Storage(e) | StartError::Raft(quorate_raft::Error::Damaged(e)) => {
-                return Self::by_store(e);
-            }
-            StartError::Raft(quorate_raft::Error::NewerState { .. }) => Cause::Later,
-            StartError::SetAside { .. } => Cause::SetAside,
-            _ => Cause::Other,
-        };
-        Self { cause, says: e.to_string() }
-    }
-
-    fn while_it_ran(why: &Ending) -> Self {
-        let cause = match why {
-            Ending::Damaged(_) => Cause::Damaged,
-            Ending::Removed { .. } => Cause::Removed,
-            Ending::Differs { .. } => Cause::Differs,
-            // Nobody asks for the last one here.
-            Ending::Failed(_)
-            | Ending::TooLarge { .. }
-            | Ending::Unreadable { .. }
-            | Ending::Recovers { .. } => Cause::Other,
-        };
-        Self { cause, says: why.to_string() }
-    }
-}
 
 /// What a running node can be told to do at once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,6 +66,8 @@ pub(crate) struct NodeHost {
     lives: Cell<u32>,
     /// What the program of the next life reads and writes.
     program: Cell<Versions>,
+    /// The backup that its next lives are given, to found a cluster with.
+    pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
     /// What this life runs on.
     runtime: Cell<Option<tokio::runtime::Id>>,
     phase: RefCell<Phase>,
@@ -174,6 +103,7 @@ impl NodeHost {
             rng: RefCell::new(rng),
             lives: Cell::new(0),
             program: Cell::new(Versions::OWN),
+            backup: RefCell::default(),
             runtime: Cell::new(None),
             phase: RefCell::new(Phase::Down),
             fatal: Arc::default(),
@@ -405,7 +335,7 @@ impl NodeHost {
     }
 
     async fn run(&self, config: Config, parts: Components, stop: &Notify) -> Result<(), Ended> {
-        let node = Node::start(config.clone(), parts).await.map_err(|e| Ended::before_it_ran(&e))?;
+        let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
         *self.shard.borrow_mut() = Some(node.shard().clone());
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
@@ -425,6 +355,14 @@ impl NodeHost {
         if ended.as_ref().is_err_and(|ended| ended.cause == Cause::Removed) {
             // What the disk says to it shows at the next start.
             drop(pod::begin_anew(&config));
+        }
+        while ended.as_ref().is_err_and(|ended| ended.cause == Cause::Recovers) {
+            match offline::recover(&config, &parts).await {
+                Err(StartError::Storage(quorate_storage::Error::InUse { .. })) => {
+                    tokio::time::sleep(TICK).await
+                }
+                done => return done.map_err(|e| Ended::before_it_ran(&e)),
+            }
         }
         ended
     }
@@ -465,7 +403,11 @@ impl NodeHost {
                 on_fatal_gate.abort();
             }),
             traces: None,
-            first_backup: None,
+            first_backup: self
+                .backup
+                .borrow()
+                .clone()
+                .map(|pieces| Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _),
             versions: self.program.get(),
         };
         (config, parts)

@@ -66,13 +66,19 @@ impl Cluster {
 
     fn prepare_with(turn: Turn, count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut nodes: Vec<Node> = (1..=count).map(|i| Node::new(&format!("n{i}"), dir.path())).collect();
-        let members: Vec<String> = nodes.iter().map(|n| format!("{}={}", n.name, n.peer_addr)).collect();
-        for node in &mut nodes {
+        let nodes = (1..=count).map(|i| Node::new(&format!("n{i}"), dir.path())).collect();
+        let mut cluster = Self { nodes, dir, _turn: turn };
+        cluster.set_flags(flags);
+        cluster
+    }
+
+    /// From their next start on the nodes have these flags, and the present addresses of each other.
+    pub fn set_flags(&mut self, flags: &[&str]) {
+        let members: Vec<String> = self.nodes.iter().map(|n| format!("{}={}", n.name, n.peer_addr)).collect();
+        for node in &mut self.nodes {
             let bootstrap = ["--bootstrap".to_owned(), members.join(",")];
             node.set_flags(bootstrap.into_iter().chain(flags.iter().map(|&f| f.to_owned())).collect());
         }
-        Self { nodes, dir, _turn: turn }
     }
 
     /// Another node, not started, that is to join; its place.

@@ -25,7 +25,8 @@ pub struct Node {
     pub data_dir: PathBuf,
     flags: Vec<String>,
     env: Vec<(String, String)>,
-    data_bytes_max: Option<u64>,
+    /// The words before `serve`.
+    program: Vec<String>,
     stdout: PathBuf,
     stderr: PathBuf,
     child: Option<Child>,
@@ -43,7 +44,7 @@ impl Node {
             data_dir: dir.join(name),
             flags: Vec::new(),
             env: Vec::new(),
-            data_bytes_max: None,
+            program: vec![QUORATE.into()],
             stdout: dir.join(format!("{name}.out")),
             stderr: dir.join(format!("{name}.err")),
             child: None,
@@ -63,7 +64,12 @@ impl Node {
 
     /// From its next start on the process gets no more memory of its own than this (RLIMIT_DATA).
     pub fn limit_data(&mut self, bytes: u64) {
-        self.data_bytes_max = Some(bytes);
+        self.set_program(&["sh", "-c", &format!("ulimit -d {}; exec \"$0\" \"$@\"", bytes / 1024), QUORATE]);
+    }
+
+    /// From its next start on, these words come before `serve`.
+    pub fn set_program(&mut self, words: &[&str]) {
+        self.program = words.iter().map(|&word| word.to_owned()).collect();
     }
 
     /// The flags for `serve` that were given.
@@ -82,14 +88,8 @@ impl Node {
         let stdout = File::create(&self.stdout).expect("a file for standard output");
         let stderr =
             File::options().create(true).append(true).open(&self.stderr).expect("a file for the log");
-        let mut command = match self.data_bytes_max {
-            None => Command::new(QUORATE),
-            Some(bytes) => {
-                let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("ulimit -d {}; exec \"$0\" \"$@\"", bytes / 1024), QUORATE]);
-                shell
-            }
-        };
+        let mut command = Command::new(&self.program[0]);
+        command.args(&self.program[1..]);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }

@@ -3,10 +3,10 @@
 pub(super) mod quorum;
 mod recover;
 mod shrink;
-mod status;
+pub(super) mod status;
 mod upgrade;
 mod upkeep;
-mod version;
+pub(super) mod version;
 
 use serde_json::json;
 

@@ -14,6 +14,8 @@ use crate::watch::Watch;
 
 /// Exit code of a look at a cluster without a quorum, for scripts.
 const NO_QUORUM: u8 = 4;
+/// A smaller difference of a clock is shown in JSON only: the node that answers may lag by some of it.
+const CLOCK_SHOWN_MS: u64 = 5000;
 
 pub(super) async fn run(watch: Watch, options: &Options) -> Result<(), Failure> {
     let cluster = watch.client(options)?.cluster();
@@ -37,13 +39,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
         return replicas.iter().try_for_each(|replica| frame.json(&to_json(replica)));
     }
     frame.line(&Quorum::of(replicas).to_string())?;
-    match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
-        None | Some(0) => {}
-        Some(times) => frame.line(&format!(
-            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says from when",
-            if times == 1 { "once".to_owned() } else { format!("{times} times") }
-        ))?,
-    }
+    warnings(replicas, frame)?;
     const SPARE: &[&str] =
         &["SHARD", "RESERVE", "FLUSHED", "LAST", "COMMITTED", "TERM", "ID", "APPLIED", "CLIENT", "DISK FREE"];
     let mut out = table(&[
@@ -101,6 +97,23 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
     frame.table(&out)
 }
 
+/// What is rare, and so has no column.
+fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
+    match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
+        None | Some(0) => {}
+        Some(times) => frame.line(&format!(
+            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says from when",
+            if times == 1 { "once".to_owned() } else { format!("{times} times") }
+        ))?,
+    }
+    for one in replicas.iter().filter(|one| one.clock_ahead_ms.unsigned_abs() > CLOCK_SHOWN_MS) {
+        let way = if one.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
+        let seconds = one.clock_ahead_ms.unsigned_abs() / 1000;
+        frame.line(&format!("the clock of {} is {seconds}s {way} the time of the cluster", one.name))?;
+    }
+    Ok(())
+}
+
 /// Whether the state is that of the others that were looked at after the same entry.
 fn agrees(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     let is_comparable = |one: &&ReplicaStatus| {
@@ -138,7 +151,7 @@ fn disk_name(disk: DiskState) -> &'static str {
 }
 
 /// What nobody could tell is null.
-fn to_json(replica: &ReplicaStatus) -> Value {
+pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
     let known = replica.role != Role::Unreachable;
     let told = |value: Value| if known { value } else { Value::Null };
     json!({

@@ -1,7 +1,7 @@
 //! What `quorate cluster version` shows.
 
-use quorate_client::Versions;
-use serde_json::json;
+use quorate_client::{MemberVersions, Versions};
+use serde_json::{Value, json};
 
 use crate::Failure;
 use crate::frame::Frame;
@@ -14,14 +14,7 @@ pub(super) fn print(seen: &Versions, format: Format) -> Result<(), Failure> {
     let mut out = table(&["NAME", "ID", "READS", "WRITES", "ACTIVE"]);
     for member in &seen.members {
         match format {
-            Format::Json => frame.json(&json!({
-                "name": member.name,
-                "id": member.id,
-                "reads_from": member.reads_from,
-                "reads_to": member.reads_to,
-                "writes": member.writes,
-                "active": seen.active,
-            }))?,
+            Format::Json => frame.json(&to_json(member, seen.active))?,
             Format::Table => {
                 let reads = match member.reads_from == member.reads_to {
                     true => member.reads_to.to_string(),
@@ -41,4 +34,15 @@ pub(super) fn print(seen: &Versions, format: Format) -> Result<(), Failure> {
         frame.table(&out)?;
     }
     frame.write()
+}
+
+pub(crate) fn to_json(member: &MemberVersions, active: u32) -> Value {
+    json!({
+        "name": member.name,
+        "id": member.id,
+        "reads_from": member.reads_from,
+        "reads_to": member.reads_to,
+        "writes": member.writes,
+        "active": active,
+    })
 }

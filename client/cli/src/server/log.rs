@@ -2,9 +2,12 @@
 
 use quorate_node::config::Invalid;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
+
+use super::recent::Lines;
 
 /// What these say at lower levels is for their authors. h2 warns of single frames, which any client can send
 /// without end.
@@ -57,7 +60,7 @@ pub(super) fn is_json(text: &str) -> Result<bool, Invalid> {
     }
 }
 
-/// Writes the log to standard error.
+/// Writes the log to standard error, and keeps its end for debug bundles.
 pub(super) fn to_stderr(log: Log) -> Levels {
     let (levels, handle) = reload::Layer::new(log.levels);
     let lines = fmt::layer().with_writer(std::io::stderr);
@@ -65,7 +68,9 @@ pub(super) fn to_stderr(log: Log) -> Levels {
         true => lines.json().flatten_event(true).boxed(),
         false => lines.with_ansi(crate::output::errors_are_coloured()).boxed(),
     };
+    // At lower levels libraries log what they send, and so credentials.
+    let recent = fmt::layer().with_ansi(false).with_writer((|| Lines).with_max_level(tracing::Level::INFO));
     // A second call in one process changes nothing.
-    let _ = tracing_subscriber::registry().with(levels).with(lines).try_init();
+    let _ = tracing_subscriber::registry().with(levels).with(recent).with(lines).try_init();
     Levels(handle)
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod dev;
 mod log;
+mod recent;
 mod secured;
 pub(super) mod serve;
 mod settings;

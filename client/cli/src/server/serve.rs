@@ -14,6 +14,7 @@ use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::recent::Recent;
 use super::settings::{self, Settings};
 use super::stop::{NodeStop, end_in_time};
 use super::traces::Collector;
@@ -262,9 +263,10 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
     let parts = Components { traces, first_backup, ..Components::system() };
+    let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, backups.clone(), &stop).await?;
+        let ended = serve(&config, &parts, backups.clone(), recent.clone(), &stop).await?;
         let Err(Ending::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is the only member now, with the log that it had");
@@ -285,6 +287,7 @@ async fn serve(
     config: &Config,
     parts: &Components,
     backups: Option<Schedule>,
+    recent: Arc<Recent>,
     stop: &NodeStop,
 ) -> Result<Result<(), Ending>, Failure> {
     let node = tokio::select! {
@@ -292,6 +295,7 @@ async fn serve(
         () = stop.asked() => return Ok(Ok(())),
         started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
     };
+    node.service().runs_in(recent);
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
     systemd::ready();
     let backups = backups.map(|backups| backups.run(node.service().clone(), node.shard().clone()));
@@ -398,6 +402,10 @@ pub(super) fn not_started(e: &StartError) -> Failure {
             e.to_string(),
             "check that --data-dir names a directory that may be written to, on a disk that works",
         ),
+        StartError::Storage(quorate_storage::Error::NewerFormat { .. })
+        | StartError::Raft(quorate_raft::Error::NewerState { .. } | quorate_raft::Error::Unreadable(_)) => {
+            Failure { code: UNREADABLE, ..Failure::new(e.to_string(), "") }
+        }
         _ => Failure::new(e.to_string(), ""),
     }
 }

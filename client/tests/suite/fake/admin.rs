@@ -23,6 +23,13 @@ impl Cluster for Fake {
         Ok(Response::new(v1::CompactResponse { done: true, freed_bytes: 0 }))
     }
 
+    async fn diagnose(
+        &self,
+        _: Request<v1::DiagnoseRequest>,
+    ) -> Result<Response<v1::DiagnoseResponse>, Status> {
+        Ok(Response::new(v1::DiagnoseResponse::default()))
+    }
+
     async fn scrub(&self, _: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
         Ok(Response::new(v1::ScrubResponse { done: true, checked_bytes: 0 }))
     }

@@ -84,7 +84,7 @@ impl Chunk {
             | flag(!columns.key_hashes.is_empty(), KEY_HASHES.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
         let each = END_BYTES + width_of(flags);
-        let mut row = BytesMut::with_capacity(HEAD_BYTES + TIME_BYTES + lengths.len() * each);
+        let mut row = Vec::with_capacity(HEAD_BYTES + TIME_BYTES + lengths.len() * each);
         row.put_u8(flags);
         row.put_u64(published_at_ms);
         row.put_u128(XxHash3_128::oneshot(body));
@@ -104,7 +104,7 @@ impl Chunk {
         for hash in columns.ids.iter().chain(&columns.key_hashes) {
             row.put_u128(*hash);
         }
-        row.freeze()
+        row.into()
     }
 
     pub(crate) fn decode(key: &[u8], row: Bytes) -> Result<Self, StoreError> {

@@ -60,6 +60,7 @@ impl Replica {
             gate: gate.clone(),
             meters: machine.meters(),
             wall_ms: wall_ms.clone(),
+            clocks: Default::default(),
             comparison: Comparison::new(me.node_id, checkpoints.clone()),
         });
         let raft = Raft::new(
@@ -95,6 +96,7 @@ impl Replica {
             refusal: watch::Sender::new(None),
             tasks,
             under_way,
+            arriving: Default::default(),
             upkeep: watch::Sender::new(None),
             upkeep_asked_at: Mutex::new(tokio::time::Instant::now()),
             wall_ms,
@@ -128,6 +130,7 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
 fn not_started(gate: &Gate, e: &Fatal<Types>) -> Error {
     match gate.end().why() {
         Some(Ending::Damaged(e)) => Error::Damaged(e),
+        Some(why @ Ending::Unreadable { .. }) => Error::Unreadable(why.to_string()),
         _ => Error::Stopped(e.to_string()),
     }
 }

@@ -9,6 +9,7 @@ use quorate_proto::peer::v1 as wire;
 use tokio::sync::watch;
 
 use super::Replica;
+use crate::clocks::AgreedTime;
 use crate::error::Error;
 use crate::reports::{Shortage, in_a_word, report_to_wire};
 use crate::standing::Report;
@@ -81,6 +82,12 @@ impl Replica {
     /// This node's wall clock, in milliseconds since 1970.
     pub fn wall_ms(&self) -> u64 {
         (self.0.wall_ms)()
+    }
+
+    /// What the clocks of the voters show, as far as this node has heard as a candidate or a leader.
+    pub fn agreed_time(&self) -> AgreedTime {
+        let voters = self.0.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
+        self.0.network.clocks.agreed((self.0.me.node_id, self.wall_ms()), &voters)
     }
 
     /// Whether others are to lead.

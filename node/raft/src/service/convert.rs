@@ -34,9 +34,13 @@ pub(super) fn vote_request(request: wire::VoteRequest) -> Result<VoteRequest<Typ
     Ok(vote_request)
 }
 
-pub(super) fn vote_response(answer: openraft::raft::VoteResponse<Types>) -> wire::VoteResponse {
+pub(super) fn vote_response(
+    answer: openraft::raft::VoteResponse<Types>,
+    clock_ms: u64,
+) -> wire::VoteResponse {
     wire::VoteResponse {
         vote: Some(vote_to_wire(&answer.vote)),
+        clock_ms,
         granted: answer.vote_granted,
         last: answer.last_log_id.as_ref().map(log_id_to_wire),
     }

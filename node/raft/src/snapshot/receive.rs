@@ -6,10 +6,10 @@ use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_storage::Error;
 use quorate_storage::log::ShardLog;
-use quorate_storage::state::{Installer, State};
+use quorate_storage::state::Installer;
 use tonic::{Status, Streaming};
-use twox_hash::XxHash3_128;
 
+use crate::arriving::{Digest, NotTaken};
 use crate::progress::Progress;
 use crate::replica::Replica;
 use crate::state_machine::{Received, SnapshotData};
@@ -32,52 +32,66 @@ pub async fn receive(
     }
     let last_membership =
         members_from_bytes(&head.membership).map_err(|e| Status::invalid_argument(e.to_string()))?;
+    if head.asks {
+        let arrived = replica.arriving().interrupt().await.map(Digest::to_wire).unwrap_or_default();
+        return Ok(wire::SnapshotResponse { vote: None, arrived });
+    }
     // What waits for room would wait in front of it.
     if replica.state().room().waiting {
         return Err(Status::resource_exhausted("the state of the receiver waits for room"));
     }
     let progress = Progress::new(replica.settings().snapshot_stall);
-    let rows = rows(replica.state(), head.bytes, parts, &progress);
+    let rows = rows(replica, &head, parts, &progress);
     let (installer, rows) =
         progress.watch(rows).await.map_err(|e| Status::deadline_exceeded(e.to_string()))??;
     let log = replica.log();
     if holds(log, &vote, &last).map_err(|e| Status::internal(e.to_string()))? {
-        return Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&vote)) });
+        return Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&vote)), ..Default::default() });
     }
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership };
     let snapshot = SnapshotData::Received(Box::new(Received { installer, rows }));
     let answer = replica.raft().install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
     let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
-    Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&answer.vote)) })
+    Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&answer.vote)), ..Default::default() })
 }
 
 /// Takes the rows in, up to the end and its digest. Returns how many there must be.
 async fn rows(
-    state: &State,
-    bytes: u64,
+    replica: &Replica,
+    head: &wire::SnapshotHead,
     mut parts: Streaming<wire::SnapshotRequest>,
     progress: &Progress,
 ) -> Result<(Installer, u64), Status> {
-    let mut installer = state.install(bytes).await.map_err(not_taken)?;
-    let mut hash = XxHash3_128::new();
+    let arriving = replica.arriving();
+    let ticket = if head.resumes.is_empty() {
+        let installer = replica.state().install(head.bytes).await.map_err(NotTaken::Store);
+        arriving.begin(installer.map_err(not_taken)?).await
+    } else {
+        arriving.resume(&head.resumes).await.map_err(not_taken)?
+    };
     loop {
         match parts.message().await?.and_then(|m| m.part) {
             Some(Part::Chunk(chunk)) => {
-                hash.write(&chunk);
-                installer.chunk(chunk).await.map_err(not_taken)?;
+                arriving.chunk(&ticket, chunk).await.map_err(not_taken)?;
                 progress.note();
             }
-            Some(Part::End(end)) if end.digest.as_ref() == hash.finish_128().to_be_bytes() => {
-                return Ok((installer, end.rows));
+            Some(Part::End(end)) => {
+                let (installer, digest) = arriving.end(&ticket).await.map_err(not_taken)?;
+                return match digest.to_wire() == end.digest {
+                    true => Ok((installer, end.rows)),
+                    false => Err(Status::data_loss("the snapshot was damaged on its way")),
+                };
             }
-            Some(Part::End(_)) => return Err(Status::data_loss("the snapshot was damaged on its way")),
             Some(Part::Head(_)) => return Err(Status::invalid_argument("a second head")),
             None => return Err(Status::cancelled("the snapshot ended before its end")),
         }
     }
 }
 
-fn not_taken(e: Error) -> Status {
+fn not_taken(e: NotTaken) -> Status {
+    let NotTaken::Store(e) = e else {
+        return Status::aborted("another stream has taken the place of this one");
+    };
     let what = e.to_string();
     match e {
         Error::BadChunk { .. } => Status::data_loss(what),

@@ -13,7 +13,9 @@ use super::Api;
 use super::convert;
 use super::credentials::credentials;
 use super::status::Failure;
+use crate::edge::openmetrics;
 use crate::service::cluster::Account;
+use crate::service::diagnose::Diagnosis;
 use crate::service::recover::Survivor;
 
 #[tonic::async_trait]
@@ -125,6 +127,19 @@ impl Cluster for Api {
         let upkeep = Upkeep { id, work: Work::Scrub { bytes_per_second } };
         let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
         Ok(Response::new(v1::ScrubResponse { done: so_far.done, checked_bytes: so_far.bytes }))
+    }
+
+    async fn diagnose(
+        &self,
+        request: Request<v1::DiagnoseRequest>,
+    ) -> Result<Response<v1::DiagnoseResponse>, Status> {
+        let who = credentials(&request);
+        let context = self.admit(&who, String::new()).await?;
+        let Diagnosis { name, program, settings, log } = self.0.diagnose(&context).map_err(Failure::from)?;
+        // The rest is of use without them.
+        let samples = self.0.metrics(Some(&who)).await.unwrap_or_default();
+        let metrics = openmetrics::page(samples).unwrap_or_default();
+        self.long(v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {

@@ -9,9 +9,10 @@
 //! * **A new leader goes on** from the last stamp that it applied, plus what has passed since then by its own
 //!   monotonic clock. Its wall clock decides nothing at that moment. A stamp that got here late counts for no
 //!   less than the one before it and nine tenths of the time since, since that much passes at least.
-//! * **A process that does not know what time it is** asks its wall clock: if it leads before it has applied
-//!   a stamp of the term that is under way, time steps to that clock if the clock is ahead. So a cluster that
-//!   was down for days, and one that is new, get their time right with their first leader.
+//! * **A process that does not know what time it is** asks the voters: if it leads before it has applied a
+//!   stamp of the term that is under way, time steps forward to what the clocks of a majority have reached.
+//!   So a cluster that was down for days, and one that is new, get their time right with their first leader.
+//!   One of its electors may be far behind, so it looks again when it first hears another voter.
 //! * **A leader stamps something** every [`STAMP_AGE_MS_MAX`] at the latest, so that the last stamp says what
 //!   time it is to whoever comes next, also where nothing happens.
 //!
@@ -21,19 +22,17 @@
 //! * At a change of leaders time falls behind by as much as the last stamp needed to be applied and seen,
 //!   which is [`LOOK_INTERVAL`] and what replication takes: a quarter of a second in a cluster that works. So
 //!   a step to a right clock later on is no larger, and nothing is due earlier than that.
-//! * Where replicated time is wrong, because the first leader after an outage of the whole cluster had a
-//!   wrong clock, it takes ten times the error to get right; meanwhile time runs at 90 to 110 % and every
+//! * Where replicated time is wrong, because a majority had wrong clocks after an outage of the whole
+//!   cluster, it takes ten times the error to get right; meanwhile time runs at 90 to 110 % and every
 //!   deadline is still met by that time. Clocks that are mended and a restart of all nodes bring it forward
 //!   at once; nothing ever brings it back.
-//! * What is left: a node that was just started and leads within [`STAMP_AGE_MS_MAX`], before it has heard a
-//!   stamp of the leader before it, takes time to its own clock if that is ahead.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_machine::read;
-use quorate_raft::{Leadership, Replica};
+use quorate_raft::{AgreedTime, Leadership, Replica};
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -50,7 +49,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// rest of it.
 #[cfg(test)]
 const LAG_MS_MAX: u64 = 250;
-/// A difference between a new leader's clock and replicated time that is worth a word.
+/// A difference between a new leader's clock and replicated time that is worth a word, or a step.
 const DIFFERENCE_TOLD_MS: u64 = 5_000;
 
 /// The time of a shard, as this node would stamp it.
@@ -83,7 +82,11 @@ impl LeaderTime {
         let mut reckoning = self.reckoning.lock();
         reckoning.see(seen, leadership.term, at);
         let before = reckoning.led_term();
-        let now_ms = reckoning.now_ms(leadership.mine.then_some(leadership.term), wall_ms, at);
+        let agreed = || match planted(Bug::OwnClockBelieved) {
+            true => AgreedTime { wall_ms, unheard: 0 },
+            false => self.replica.agreed_time(),
+        };
+        let now_ms = reckoning.time_ms(leadership.mine.then_some(leadership.term), wall_ms, agreed, at);
         if before != reckoning.led_term() && leadership.mine && now_ms.abs_diff(wall_ms) > DIFFERENCE_TOLD_MS
         {
             tracing::warn!(
@@ -93,6 +96,13 @@ impl LeaderTime {
             );
         }
         now_ms
+    }
+
+    /// The same if this process leads, or has applied a stamp of a term under way.
+    pub fn known_ms(&self) -> Option<u64> {
+        let now_ms = self.now_ms();
+        let reckoning = self.reckoning.lock();
+        (reckoning.knows || reckoning.leading.is_some()).then_some(now_ms)
     }
 
     /// Monotonic time, and what a test has skipped of it.
@@ -156,6 +166,8 @@ struct Leading {
     term: u64,
     now_us: u64,
     at: Duration,
+    /// Voters whose clocks may still show that it is much later.
+    unheard: usize,
 }
 
 impl Reckoning {
@@ -176,7 +188,13 @@ impl Reckoning {
     }
 
     /// The time, for a leader in this term or for somebody who does not lead.
-    fn now_ms(&mut self, leads_in: Option<u64>, wall_ms: u64, at: Duration) -> u64 {
+    fn time_ms(
+        &mut self,
+        leads_in: Option<u64>,
+        wall_ms: u64,
+        agreed: impl FnOnce() -> AgreedTime,
+        at: Duration,
+    ) -> u64 {
         let wall_us = wall_ms.saturating_mul(1000);
         let reckoned_us = self.reckoned_us(at);
         let Some(term) = leads_in else {
@@ -184,9 +202,13 @@ impl Reckoning {
             return reckoned_us / 1000;
         };
         let leading = match self.leading.take().filter(|leading| leading.term == term) {
+            Some(leading) if leading.unheard > 0 => leading.at_later(wall_us, at).corrected(agreed()),
             Some(leading) => leading.at_later(wall_us, at),
-            None if self.knows => Leading { term, now_us: reckoned_us, at },
-            None => Leading { term, now_us: reckoned_us.max(wall_us), at },
+            None if self.knows => Leading { term, now_us: reckoned_us, at, unheard: 0 },
+            None => {
+                let AgreedTime { wall_ms, unheard } = agreed();
+                Leading { term, now_us: reckoned_us.max(wall_ms.saturating_mul(1000)), at, unheard }
+            }
         };
         // What a leader before this one has stamped, and was not applied here when this one began, counts all
         // the same.
@@ -213,6 +235,13 @@ impl Reckoning {
 }
 
 impl Leading {
+    /// A step ends leases early, so a small difference is left to the slew.
+    fn corrected(self, AgreedTime { wall_ms, unheard }: AgreedTime) -> Self {
+        let steps = unheard < self.unheard && wall_ms > self.now_us / 1000 + DIFFERENCE_TOLD_MS;
+        let now_us = if steps { wall_ms.saturating_mul(1000) } else { self.now_us };
+        Self { now_us, unheard: unheard.min(self.unheard), ..self }
+    }
+
     fn at_later(self, wall_us: u64, at: Duration) -> Self {
         let passed = micros(at.saturating_sub(self.at));
         if passed < 1000 {
@@ -240,6 +269,25 @@ mod tests {
 
     fn s(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
+    }
+
+    impl Reckoning {
+        /// Where all clocks show the same.
+        fn now_ms(&mut self, leads_in: Option<u64>, wall_ms: u64, at: Duration) -> u64 {
+            self.time_ms(leads_in, wall_ms, || AgreedTime { wall_ms, unheard: 0 }, at)
+        }
+    }
+
+    #[test]
+    fn a_first_leader_steps_as_far_as_a_majority_and_again_only_for_a_voter_that_is_new() {
+        let mut reckoning = Reckoning::default();
+        let mut with = |wall_ms, unheard| {
+            reckoning.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
+        };
+        assert_eq!(with(THEN - DAY, 2), THEN - DAY);
+        assert_eq!(with(THEN + DAY, 2), THEN - DAY, "clocks that jump");
+        assert_eq!(with(THEN, 1), THEN);
+        assert_eq!(with(THEN + 500, 0), THEN);
     }
 
     /// A process that has followed, in term 1, a leader that stamped `THEN` ten seconds after the process

@@ -56,7 +56,8 @@ impl Installer {
     }
 
     /// Takes the next chunk, and returns when it is in memory or written; nothing is synced yet. At most one
-    /// group of chunks is in memory and one on its way.
+    /// group of chunks is in memory and one on its way. A future that is dropped after its first poll has
+    /// taken the chunk; if writing it fails, the next group fails.
     ///
     /// # Errors
     /// [`Error::BadChunk`] if it is damaged or its keys do not follow those before,

@@ -44,7 +44,7 @@ pub use install::Installer;
 pub use options::StateOptions;
 pub use reader::StateReader;
 pub use scrub::Scrub;
-pub use snapshot::{Chunk, Chunks, Snapshot};
+pub use snapshot::{Chunk, Chunks, Cursor, Snapshot};
 pub use writer::StateWriter;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -46,6 +46,16 @@ pub struct Chunk {
     pub bytes: Bytes,
     /// The rows in it.
     pub rows: u64,
+    /// Where the next one begins.
+    pub next: Cursor,
+}
+
+/// A place between two chunks; by default the beginning.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Cursor {
+    /// The last key given out.
+    after: Option<Vec<u8>>,
+    ended: bool,
 }
 
 /// The rows on disk at one moment. While it lives LMDB cannot reuse pages, so it must not be kept for long.
@@ -56,9 +66,7 @@ pub struct Snapshot {
     bytes: u64,
     /// The first record of the log that its rows need, which stays until it is sent.
     holds: Option<u64>,
-    /// The last key given out.
-    after: Option<Vec<u8>>,
-    ended: bool,
+    at: Cursor,
 }
 
 impl Snapshot {
@@ -77,7 +85,7 @@ impl Snapshot {
             *held.entry(index).or_default() += 1;
         }
         drop(held);
-        Ok(Snapshot { core: Arc::clone(core), view, applied, bytes, holds, after: None, ended: false })
+        Ok(Snapshot { core: Arc::clone(core), view, applied, bytes, holds, at: Cursor::default() })
     }
 
     /// The last entry in it; `None` if nothing was ever applied.
@@ -100,15 +108,15 @@ impl Snapshot {
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Disk`].
     pub fn next_chunk(&mut self) -> Result<Option<Chunk>, Error> {
-        if self.ended {
+        if self.at.ended {
             return Ok(None);
         }
         let map = &self.view.map;
         let failed = |e: heed::Error| Error::lmdb("reading", map.path(), &e);
-        let from = self.after.as_deref().map_or(Unbounded, Excluded);
+        let from = self.at.after.as_deref().map_or(Unbounded, Excluded);
         let mut filling = Filling::new(CHUNK_BYTES + CHUNK_BYTES / 4);
         let mut after = None;
-        self.ended = true;
+        self.at.ended = true;
         for stored in map.rows.range(self.view.txn(), &(from, Unbounded)).map_err(failed)? {
             let (key, stored) = stored.map_err(failed)?;
             let lost = planted(Bug::SnapshotMissesRows) && stored.first().is_some_and(|sum| sum % 16 == 0);
@@ -120,29 +128,38 @@ impl Snapshot {
             }
             if filling.len() >= CHUNK_BYTES || buggify("storage/snapshot/small_chunk") {
                 after = Some(key.to_vec());
-                self.ended = false;
+                self.at.ended = false;
                 break;
             }
         }
-        self.after = after;
+        self.at.after = after;
         let (bytes, rows) = filling.finish();
-        Ok((rows > 0).then(|| Chunk { bytes: bytes.into(), rows: u64::from(rows) }))
+        Ok((rows > 0).then(|| Chunk { bytes: bytes.into(), rows: u64::from(rows), next: self.at.clone() }))
     }
 
     /// Has a disk actor read the chunks, one ahead of whoever takes them: cold pages hold up no other task.
     pub fn read_ahead(mut self) -> Chunks {
         let (runner, (sender, read)) = (Arc::clone(&self.core.runner), mpsc::channel(1));
+        let (passes, mut further) = mpsc::channel(1);
         let actor = async move {
-            while let Ok(slot) = sender.reserve().await {
-                let chunk = self.next_chunk();
-                let is_last = !matches!(chunk, Ok(Some(_)));
-                slot.send(chunk);
-                if is_last {
-                    break;
-                }
+            self.read_into(sender).await;
+            while let Some((from, sender)) = further.recv().await {
+                self.at = from;
+                self.read_into(sender).await;
             }
         };
-        Chunks { read, _actor: runner.run("quorate-snapshot", Box::pin(actor)) }
+        Chunks { read, passes, _actor: runner.run("quorate-snapshot", Box::pin(actor)) }
+    }
+
+    async fn read_into(&mut self, sender: mpsc::Sender<Next>) {
+        while let Ok(slot) = sender.reserve().await {
+            let chunk = self.next_chunk();
+            let is_last = !matches!(chunk, Ok(Some(_)));
+            slot.send(chunk);
+            if is_last {
+                break;
+            }
+        }
     }
 
     /// The row that LMDB has found, checked.
@@ -176,11 +193,24 @@ impl Read for Snapshot {
 
 /// The chunks of a snapshot. Its actor ends, and the snapshot with it, when this is dropped.
 pub struct Chunks {
-    read: mpsc::Receiver<Result<Option<Chunk>, Error>>,
+    read: mpsc::Receiver<Next>,
+    passes: mpsc::Sender<(Cursor, mpsc::Sender<Next>)>,
     _actor: Running,
 }
 
+type Next = Result<Option<Chunk>, Error>;
+
 impl Chunks {
+    /// Goes on after a chunk that was given out before.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] if the actor has ended.
+    pub async fn rewind(&mut self, to: Cursor) -> Result<(), Error> {
+        let (sender, read) = mpsc::channel(1);
+        self.read = read;
+        self.passes.send((to, sender)).await.map_err(|_| Error::Closed)
+    }
+
     /// The next rows, or once `None` after the last. Cancel safe.
     ///
     /// # Errors

@@ -11,7 +11,8 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Scrub", &["upkeep"]),
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
-    ("rpc Recover", &[]), // only when most members are lost for good, which no run does
+    ("rpc Diagnose", &[]), // no part of the state: in `drills/`
+    ("rpc Recover", &[]),  // loses what was acknowledged: in `drills/`
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

@@ -1,0 +1,119 @@
+//! `quorate debug bundle`: one archive of what the members report, to attach to a report of a problem.
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use quorate_client::{Cluster, Diagnosis, Error, Member, Reason};
+use serde_json::json;
+
+use crate::Failure;
+use crate::cluster::{status, version};
+use crate::options::Options;
+use crate::output::{Format, print_json, print_line, warn};
+
+/// A member or a leader that is away is not waited for longer: that may be the problem.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The directory in the archive.
+const ROOT: &str = "quorate-bundle";
+
+#[derive(clap::Subcommand)]
+pub(super) enum Verb {
+    /// Write the status, versions, settings, logs and metrics of all members into one archive.
+    ///
+    /// It has names and addresses, and neither messages nor credentials.
+    #[command(after_help = "\
+Examples:
+  Make one, and list its files:
+    quorate debug bundle problem.tar
+    tar tf problem.tar
+")]
+    Bundle {
+        /// The archive, in the format of tar. A file of this name is replaced.
+        #[arg(default_value = "quorate-bundle.tar")]
+        file: PathBuf,
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+/// Files by their names, and what could not be had.
+#[derive(Default)]
+struct Bundle {
+    files: Vec<(String, String)>,
+    missing: Vec<String>,
+}
+
+pub(super) async fn run(Verb::Bundle { file, options }: Verb) -> Result<(), Failure> {
+    let bundle = Bundle::gather(&options.client_within(PATIENCE)?.cluster()).await?;
+    let unwritten =
+        |e| Failure::new(format!("{} is not written: {e}", file.display()), "choose another file");
+    bundle.write(&file).map_err(unwritten)?;
+    let file = file.display().to_string();
+    match options.output {
+        Format::Json => print_json(&json!({ "file": file, "missing": bundle.missing })),
+        Format::Table => {
+            bundle.missing.iter().for_each(|what| warn(&format!("{what} is missing: see its .error file")));
+            print_line(&format!("the bundle is in {file}"))
+        }
+    }
+}
+
+impl Bundle {
+    async fn gather(cluster: &Cluster) -> Result<Self, Error> {
+        let members = cluster.members().await?.members;
+        let reports = join_all(members.iter().map(|member| cluster.diagnose(member)));
+        let (reports, (replicas, versions)) = join(reports, join(cluster.status(), cluster.version())).await;
+        let mut bundle = Self::default();
+        if let Some(replicas) = bundle.unless_missing("status", replicas)? {
+            let lines = replicas.iter().map(|replica| format!("{}\n", status::to_json(replica)));
+            bundle.files.push(("status.jsonl".into(), lines.collect()));
+        }
+        if let Some(seen) = bundle.unless_missing("versions", versions)? {
+            let lines = seen.members.iter().map(|one| format!("{}\n", version::to_json(one, seen.active)));
+            bundle.files.push(("versions.jsonl".into(), lines.collect()));
+        }
+        for (Member { name, .. }, report) in members.iter().zip(reports) {
+            if let Some(Diagnosis { program, settings, log, metrics }) =
+                bundle.unless_missing(name, report)?
+            {
+                let texts = [
+                    ("program.txt", program + "\n"),
+                    ("settings.toml", settings),
+                    ("log.txt", log),
+                    ("metrics.txt", metrics),
+                ];
+                bundle.files.extend(texts.map(|(file, text)| (format!("{name}/{file}"), text)));
+            }
+        }
+        Ok(bundle)
+    }
+
+    /// An error goes into the bundle, unless the caller may not have one at all.
+    fn unless_missing<T>(&mut self, what: &str, answer: Result<T, Error>) -> Result<Option<T>, Error> {
+        match answer {
+            Err(error) if error.reason() != Some(&Reason::PermissionDenied) => {
+                self.files.push((format!("{what}.error"), format!("{error}\n")));
+                self.missing.push(what.to_owned());
+                Ok(None)
+            }
+            answer => answer.map(Some),
+        }
+    }
+
+    fn write(&self, path: &Path) -> std::io::Result<()> {
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        // The files in it get its own owner and time.
+        let mut header = tar::Header::new_gnu();
+        header.set_metadata(&file.metadata()?);
+        header.set_entry_type(tar::EntryType::Regular);
+        let mut archive = tar::Builder::new(file);
+        for (name, text) in &self.files {
+            header.set_size(text.len() as u64);
+            archive.append_data(&mut header.clone(), format!("{ROOT}/{name}"), text.as_bytes())?;
+        }
+        archive.finish()
+    }
+}

@@ -1,0 +1,90 @@
+//! What this process adds to a debug bundle: its settings and the last lines of its log.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+
+use quorate_node::service::process::Process;
+
+/// So much of the log is kept, in bytes.
+const LOG_BYTES_MAX: usize = 1 << 20;
+
+/// A process has one log.
+static LOG: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
+
+/// Keeps the last lines that are written to it.
+pub(super) struct Lines;
+
+impl io::Write for Lines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let mut log = LOG.lock().unwrap_or_else(PoisonError::into_inner);
+        if line.len() <= LOG_BYTES_MAX {
+            while log.len() + line.len() > LOG_BYTES_MAX {
+                while log.pop_front().is_some_and(|byte| byte != b'\n') {}
+            }
+            log.extend(line);
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// See the module.
+pub(super) struct Recent {
+    pub(super) settings: String,
+}
+
+impl Process for Recent {
+    fn settings(&self) -> String {
+        without_credentials(&self.settings)
+    }
+
+    fn log(&self) -> String {
+        let log = Vec::from(LOG.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        without_credentials(&String::from_utf8_lossy(&log))
+    }
+}
+
+/// Settings name the files of secrets. Only a URL can hold one itself: before its host, or in its query.
+fn without_credentials(text: &str) -> String {
+    let (mut clean, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some((before, after)) = rest.split_once("://") {
+        let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
+        let url = &after[..end];
+        let (from, to) = (url.rfind('@').unwrap_or(0), url.find('?').map_or(end, |at| at + 1));
+        let hidden = |is_hidden| if is_hidden { "***" } else { "" };
+        clean.extend([before, "://", hidden(from > 0), url.get(from..to).unwrap_or(""), hidden(to < end)]);
+        rest = &after[end..];
+    }
+    clean + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn urls_lose_their_users_and_queries() {
+        for (text, clean) in [
+            ("a@b? s3://b/c\n", "a@b? s3://b/c\n"),
+            ("x = \"https://u:p@w@h/p?k=s\" http://t@h", "x = \"https://***@h/p?***\" http://***@h"),
+            ("http://u:p?w@h ä", "http://****** ä"),
+        ] {
+            assert_eq!(without_credentials(text), clean);
+        }
+    }
+
+    #[test]
+    fn the_oldest_lines_go_as_a_whole() {
+        for number in 0..3000 {
+            Lines.write_all(format!("{number:999}\n").as_bytes()).expect("memory");
+        }
+        let log = Recent { settings: String::new() }.log();
+        assert!(log.len() == LOG_BYTES_MAX / 1000 * 1000 && log.ends_with("2999\n"));
+    }
+}

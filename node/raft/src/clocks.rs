@@ -1,0 +1,56 @@
+//! The wall clocks of the other nodes. They come with votes and with the answers to heartbeats, so a leader
+//! knows those of a majority from its first moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// What the clock of each peer showed last, and when that was heard.
+#[derive(Default)]
+pub(crate) struct Clocks(Mutex<BTreeMap<u64, (u64, Instant)>>);
+
+/// What the clocks of the voters show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AgreedTime {
+    /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few were heard.
+    pub wall_ms: u64,
+    /// How many voters were not heard. With them it may be later.
+    pub unheard: usize,
+}
+
+impl Clocks {
+    pub fn note(&self, peer: u64, wall_ms: u64) {
+        self.0.lock().insert(peer, (wall_ms, Instant::now()));
+    }
+
+    /// For the node with this id and this clock.
+    pub fn agreed(&self, (me, own_ms): (u64, u64), voters: &BTreeSet<u64>) -> AgreedTime {
+        let heard = self.0.lock();
+        let by_now = |(wall_ms, at): &(u64, Instant)| wall_ms.saturating_add(at.elapsed().as_millis() as u64);
+        let of = |id: &u64| if *id == me { Some(own_ms) } else { heard.get(id).map(by_now) };
+        let mut shown: Vec<u64> = voters.iter().filter_map(of).collect();
+        shown.sort_unstable_by(|a, b| b.cmp(a));
+        let wall_ms = shown.get(voters.len() / 2).copied().unwrap_or(0);
+        AgreedTime { wall_ms, unheard: voters.len() - shown.len() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_minority_that_is_ahead_decides_nothing() {
+        let (clocks, voters) = (Clocks::default(), [1, 2, 3].into());
+        let agreed = |own_ms| clocks.agreed((1, own_ms), &voters);
+        clocks.note(9, 9000); // a learner
+        assert_eq!(agreed(9000), AgreedTime { wall_ms: 0, unheard: 2 });
+        clocks.note(2, 50);
+        tokio::time::advance(std::time::Duration::from_millis(7)).await;
+        assert_eq!(agreed(9000), AgreedTime { wall_ms: 57, unheard: 1 });
+        clocks.note(3, 60);
+        assert_eq!([9000, 58, 0].map(|own_ms| agreed(own_ms).wall_ms), [60, 58, 57]);
+        assert_eq!(clocks.agreed((1, 9000), &[1].into()), AgreedTime { wall_ms: 9000, unheard: 0 });
+    }
+}

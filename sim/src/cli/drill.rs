@@ -1,0 +1,43 @@
+//! `quorate-sim drill`: one drill, in this process.
+
+use std::process::ExitCode;
+
+use quorate_simpoint::Bug;
+
+use super::fail;
+use crate::drills::{self, Drill};
+use crate::summary::Verdict;
+use crate::{interpose, trace};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// What is practised
+    drill: Drill,
+    /// The seed
+    #[arg(long)]
+    seed: u64,
+    /// How long the year is
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(60..))]
+    days: u64,
+    /// Plants a deliberate bug; `quorate-sim mutants --list` names them
+    #[arg(long, value_name = "BUG", value_parser = super::bug)]
+    plant: Option<Bug>,
+    /// Prints everything that happens
+    #[arg(long)]
+    trace: bool,
+}
+
+pub(super) fn run(args: &Args) -> ExitCode {
+    let scratch = match crate::scratch() {
+        Ok(scratch) => scratch,
+        Err(e) => return fail(format!("no room for the disks: {e}")),
+    };
+    let guard = trace::start(args.trace);
+    let ended = interpose::on_a_fresh_thread(|| {
+        drills::run(args.drill, args.seed, args.days, args.plant, scratch.path())
+    });
+    drop(guard);
+    let (Ok(said) | Err(said)) = &ended;
+    println!("{said}");
+    ExitCode::from(if ended.is_ok() { Verdict::Clean } else { Verdict::Safety }.exit_code())
+}

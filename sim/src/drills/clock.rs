@@ -1,0 +1,36 @@
+//! All nodes start again, one of them a year ahead or behind. Time is that of the other two.
+
+use quorate_client::ReplicaStatus;
+
+use super::stage::{NODES, Outcome, Stage};
+use crate::disk::Loss;
+
+const DAY_MS: i64 = 24 * 3_600_000;
+/// Time runs a tenth too fast or too slow while the wrong clock leads.
+const OFF_MS_MAX: u64 = 10_000;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for (days, wrong) in (1..=9).zip(NODES.cycle()) {
+        // The outage took a day.
+        let error_days = if days <= 6 { 365 } else { -365 };
+        for node in NODES {
+            stage.world.crash(node, Loss::Unsynced);
+            stage.world.nodes[node]
+                .clock
+                .set_offset((days + if node == wrong { error_days } else { 0 }) * DAY_MS);
+        }
+        stage.heal()?;
+        let right = &stage.world.nodes[(wrong + 1) % 3];
+        let stamp_ms = right.shard().map_or(0, |shard| shard.time.last_stamp_ms());
+        let off_ms = stamp_ms.abs_diff(right.clock.now_ms());
+        if off_ms > OFF_MS_MAX {
+            return Err(format!("time is off by {off_ms} ms, with one clock off by {error_days} days"));
+        }
+        let status = stage.ask("the status", async |client| client.cluster().status().await)?;
+        let is_off = |one: &&ReplicaStatus| one.clock_ahead_ms.unsigned_abs() > OFF_MS_MAX;
+        if !status.iter().filter(is_off).map(|one| &one.name).eq([&stage.world.nodes[wrong].name()]) {
+            return Err(format!("the status does not show the wrong clock: {status:?}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,19 @@
+//! Each node compacts its state, while bodies of the archive lie in its log.
+
+use super::stage::{NODES, Outcome, Stage};
+use crate::disk::Loss;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for node in NODES.chain(NODES) {
+        if stage.rng.percent(50) {
+            stage.fail_power_within(node, 30);
+        }
+        stage.ask_about(node, "compact", async |client, name| client.cluster().compact(&name).await)?;
+        if stage.rng.percent(50) {
+            stage.world.crash(node, Loss::Unsynced);
+        }
+        stage.heal()?;
+    }
+    // The log drops what it had then.
+    stage.work(50)
+}

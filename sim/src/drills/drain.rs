@@ -1,0 +1,21 @@
+//! A drained node leaves leading to the others, also when their leaders die.
+
+use super::stage::{Outcome, Stage, ms};
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    let drained = stage.leader()?;
+    stage.fail_power_within((drained + 1) % 3, 4);
+    stage.ask_about(drained, "drain", async |client, name| client.cluster().drain(&name).await)?;
+    for _ in 0..4 {
+        stage.heal()?;
+        // It may have had the longest log, and so have to win first.
+        if stage.leader()? == drained {
+            stage.wait(ms(6000))?;
+        }
+        match stage.leader()? {
+            leader if leader == drained => return Err("the drained node leads".into()),
+            leader => stage.stop(leader)?,
+        }
+    }
+    stage.ask_about(drained, "undrain", async |client, name| client.cluster().undrain(&name).await)
+}

@@ -1,0 +1,71 @@
+//! Drills: an operator's work on a cluster under load, and the power fails in the middle of it.
+//!
+//! A restore and a recovery lose what was acknowledged, which the checks of a seed's run take for the worst
+//! fault. So drills have a load of their own, whose books know how much may be lost (`books.rs`).
+
+mod books;
+mod clock;
+mod compact;
+mod drain;
+mod recover;
+mod relocate;
+mod restore;
+mod snapshot;
+mod stage;
+mod upgrade;
+mod year;
+
+use std::path::Path;
+use std::rc::Rc;
+
+use quorate_simpoint::Bug;
+
+use crate::interpose;
+use crate::probe::Points;
+use stage::{Outcome, Stage};
+
+/// What is practised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Drill {
+    /// A backup, the loss of all nodes, and a restore.
+    Restore,
+    /// The loss of two nodes of three, and a recovery.
+    Recover,
+    /// Compaction of each node.
+    Compact,
+    /// A drained node, while leaders die.
+    Drain,
+    /// Other addresses for each node.
+    Relocate,
+    /// The next version, and back, and the next for good.
+    Upgrade,
+    /// Restarts of all nodes, one of them a year ahead.
+    Clock,
+    /// A snapshot over a link that breaks again and again.
+    Snapshot,
+    /// Many days with backups, upgrades, lost disks and a restore.
+    Year,
+}
+
+/// Runs one, once in a process. Returns what is to be said of it.
+pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Path) -> Outcome<String> {
+    interpose::arm(seed).map_err(|e| e.to_string())?;
+    let points = Points::new(seed, false, bug, || 0, |_, _| {});
+    let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
+    let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
+    let (stage, mut table) = (&mut Stage::new(seed, rate, dir)?, String::new());
+    match drill {
+        Drill::Restore => restore::run(stage),
+        Drill::Recover => recover::run(stage),
+        Drill::Compact => compact::run(stage),
+        Drill::Drain => drain::run(stage),
+        Drill::Relocate => relocate::run(stage),
+        Drill::Upgrade => upgrade::run(stage),
+        Drill::Clock => clock::run(stage),
+        Drill::Snapshot => snapshot::run(stage),
+        Drill::Year => year::run(stage, days).map(|months| table = months),
+    }?;
+    stage.audit()?;
+    let (orders, failures) = (stage.books.published.get(), stage.power_failures);
+    Ok(format!("{table}clean: {orders} orders, {failures} power failures, {:?}", stage.world.elapsed()))
+}

@@ -1,0 +1,46 @@
+//! Two nodes are lost with orders that only they have. The third one goes on, and they join it empty.
+
+use quorate_client::Reason;
+
+use super::stage::{NODES, Outcome, Stage, ms};
+use crate::disk::Loss;
+use crate::faults::leader;
+
+/// An operator who sees no leader for so long asks again.
+const WAITS_MS: u64 = 4000;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for _ in 0..2 {
+        let (published, settled) = (stage.books.published.get(), stage.books.settled.get());
+        stage.heal()?;
+        let survivor = stage.any_node();
+        stage.world.crash(survivor, Loss::Torn);
+        stage.kept_down.insert(survivor);
+        stage.work(5)?;
+        stage.kept_down = NODES.filter(|node| *node != survivor).collect();
+        stage.kept_down.clone().into_iter().for_each(|node| stage.lose_disk(node));
+        stage.ask_about(survivor, "diagnose without a leader", async |client, name| {
+            let members = client.cluster().members().await?.members;
+            client.cluster().diagnose(members.iter().find(|one| one.name == name).expect("a member")).await
+        })?;
+        stage.books.published.set(published);
+        stage.books.settled.set(settled);
+        for ops in [8, 16, 1 << 30] {
+            if leader(&stage.world).is_none() {
+                stage.fail_power_within(survivor, ops);
+                stage.ask_about(survivor, "recover", async |client, name| {
+                    match client.cluster().recover(&name).await {
+                        // The first answer was lost, and it is a majority by now.
+                        Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
+                        answer => answer,
+                    }
+                })?;
+                stage.wait(ms(WAITS_MS))?;
+            }
+        }
+        stage.work(3)?;
+        stage.kept_down.clear();
+        stage.heal()?;
+    }
+    Ok(())
+}

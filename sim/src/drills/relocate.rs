@@ -1,0 +1,18 @@
+//! The nodes come back under other addresses: one by one, then all at once.
+
+use super::stage::{NODES, Outcome, Stage};
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for moving in NODES.map(|node| node..node + 1).chain([NODES]) {
+        stage.kept_down.extend(moving.clone());
+        moving.clone().try_for_each(|node| stage.stop(node))?;
+        moving.clone().for_each(|node| stage.world.nodes[node].relocate());
+        moving.for_each(|node| stage.world.start(node));
+        stage.kept_down.clear();
+        let unlucky = stage.any_node();
+        stage.fail_power_within(unlucky, 12);
+        stage.work(5)?;
+        stage.heal()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! A backup, more work, the loss of all nodes, and a restore. The clients run on through all of it.
+
+use bytes::Bytes;
+
+use super::stage::{NODES, Outcome, Stage, ms};
+
+/// A backup, and what was acknowledged before it was asked for.
+pub(super) struct Kept {
+    pieces: Vec<Bytes>,
+    published: u64,
+    settled: u64,
+}
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    let leader = stage.leader()?;
+    stage.fail_power_within(leader, 15);
+    let backup = back_up(stage)?;
+    // The second time the backup does not know of the cluster in between.
+    for _ in 0..2 {
+        stage.work(10)?;
+        from(stage, &backup)?;
+    }
+    Ok(())
+}
+
+pub(super) fn back_up(stage: &mut Stage) -> Outcome<Kept> {
+    let (published, settled) = (stage.books.published.get(), stage.books.settled.get());
+    let pieces = stage.ask("back up", async |client| {
+        let (mut backup, mut pieces) = (client.cluster().backup(None).await?, Vec::new());
+        while let Some(piece) = backup.next().await? {
+            pieces.push(piece);
+        }
+        Ok(pieces)
+    })?;
+    Ok(Kept { pieces, published, settled })
+}
+
+pub(super) fn from(stage: &mut Stage, backup: &Kept) -> Outcome {
+    for node in NODES {
+        stage.lose_disk(node);
+        stage.kept_down.insert(node);
+        stage.world.nodes[node].backup.replace(Some(backup.pieces.clone()));
+    }
+    // Answers that were on their way arrive.
+    stage.wait(ms(100))?;
+    stage.books.published.set(backup.published);
+    stage.books.settled.set(backup.settled);
+    stage.kept_down.clear();
+    // The first node restores, and gets further each time.
+    for ops in [20, 40, 60, 80] {
+        stage.world.start(0);
+        stage.fail_power_within(0, ops);
+        stage.until("the power fails", |stage| !stage.world.nodes[0].is_up())?;
+    }
+    stage.heal()?;
+    stage.world.nodes.iter().for_each(|node| drop(node.backup.take()));
+    Ok(())
+}

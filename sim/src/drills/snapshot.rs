@@ -1,0 +1,41 @@
+//! A node without a disk gets its snapshot over a link that never holds for as long as that takes.
+
+use bytes::Bytes;
+
+use super::stage::{NODES, Outcome, Stage, ms};
+
+/// Bytes a second: the snapshot takes twelve seconds.
+pub(super) const RATE: u64 = 1 << 20;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    stage.work(150)?;
+    stage.ask("store 12 MiB", async |client| {
+        client.queues().create("ballast", quorate_client::QueueSettings::default()).await?;
+        let ballast = client.raw_queue("ballast");
+        for number in 0..48 {
+            client.transaction().publish(&ballast, Bytes::from(vec![number; 256 << 10])).commit().await?;
+        }
+        Ok(())
+    })?;
+    let leader = stage.leader()?;
+    let (new, shard) = ((leader + 1) % 3, stage.world.nodes[leader].shard().expect("it leads"));
+    if shard.replica.log().purged().is_none() {
+        return Err("the log has all entries, so nobody needs a snapshot".into());
+    }
+    stage.books.is_closed.set(true);
+    stage.lose_disk(new);
+    for _ in 0..8 {
+        let holds = ms(stage.rng.between(5000, 7000));
+        stage.wait(holds)?;
+        if stage.is_whole() {
+            stage.books.is_closed.set(false);
+            return Ok(());
+        }
+        let links: Vec<_> =
+            NODES.filter(|node| *node != new).flat_map(|node| [(node, new), (new, node)]).collect();
+        links.iter().for_each(|(from, to)| stage.world.net.cut(&mut stage.world.sim, *from, *to));
+        stage.wait(ms(5000))?;
+        links.iter().for_each(|(from, to)| stage.world.net.mend(&mut stage.world.sim, *from, *to));
+    }
+    Err("the snapshot never arrives".into())
+}

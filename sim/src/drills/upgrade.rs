@@ -1,0 +1,39 @@
+//! The next program on one node after the other, the former one again, and the next for good.
+
+use quorate_client::Reason;
+use quorate_machine::Versions;
+
+use super::stage::{NODES, Outcome, Stage};
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    let own = Versions::OWN.writes;
+    for version in [own + 1, own] {
+        { NODES }.try_for_each(|node| install(stage, node, version))?;
+    }
+    to(stage, own + 1)
+}
+
+/// An impatient operator tries to finalize after each node.
+pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
+    let mut is_active = false;
+    for node in NODES {
+        install(stage, node, version)?;
+        let leader = stage.leader()?;
+        stage.fail_power_within(leader, 4);
+        let is_early = node + 1 < NODES.end;
+        is_active = stage.ask("finalize", move |client| async move {
+            match client.cluster().raise_version(Some(version)).await {
+                Err(error) if is_early && error.reason() == Some(&Reason::VersionNotRead) => Ok(false),
+                raised => raised.map(|active| active == version),
+            }
+        })?;
+        stage.heal()?;
+    }
+    if is_active { Ok(()) } else { Err(format!("version {version} is not active")) }
+}
+
+fn install(stage: &mut Stage, node: usize, version: u32) -> Outcome {
+    stage.stop(node)?;
+    stage.world.nodes[node].install(Versions { reads_to: version, writes: version, ..Versions::OWN });
+    stage.heal()
+}

@@ -1,0 +1,8 @@
+//! What the allocator has given out.
+
+/// Bytes in use in the whole process: nodes, clients, and the simulated disks.
+pub(crate) fn heap_bytes() -> u64 {
+    // Safety: it has no conditions.
+    let heap = unsafe { libc::mallinfo2() };
+    (heap.uordblks + heap.hblkhd) as u64
+}

@@ -1,0 +1,161 @@
+//! Clients that work through whatever happens to a cluster, and write a [`History`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_client::{Client, Error, Message, Start};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::history::{History, Lease, Order, Outcome};
+use super::{Cluster, runtime, s, until};
+
+/// As many publishers, and as many workers.
+const KEYS: u8 = 4;
+/// Between two calls of a publisher or the reader: the workers keep up with that.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A cluster without faults does anything within this.
+const PATIENCE: Duration = s(90);
+
+/// See the module.
+pub struct Load {
+    shared: Arc<Shared>,
+    publishers: Vec<JoinHandle<()>>,
+    runtime: Runtime,
+}
+
+struct Shared {
+    endpoints: String,
+    began: Instant,
+    is_over: AtomicBool,
+    history: Mutex<History>,
+}
+
+impl Load {
+    /// Clients that know these endpoints, which have commas between them.
+    pub fn start(cluster: &Cluster, endpoints: &str) -> Self {
+        let create = "queue create orders --order key --lease 2s --backoff 10ms..100ms --max-attempts 1000";
+        for command in [create, "sub create orders kept", "queue create done"] {
+            cluster.quorate(&command.split(' ').collect::<Vec<_>>()).ok();
+        }
+        let (is_over, history) = Default::default();
+        let shared =
+            Arc::new(Shared { endpoints: endpoints.into(), began: Instant::now(), is_over, history });
+        let runtime = runtime();
+        let publishers = (0..KEYS).map(|key| runtime.spawn(shared.clone().publish(key))).collect();
+        (0..KEYS).for_each(|_| drop(runtime.spawn(shared.clone().work())));
+        runtime.spawn(shared.clone().read());
+        let load = Self { shared, publishers, runtime };
+        load.gap(|| ());
+        load
+    }
+
+    /// Does something, and waits until every publisher and some worker succeed again. Returns the longest
+    /// time without a receipt.
+    pub fn gap(&self, act: impl FnOnce()) -> Duration {
+        let Shared { began, history, .. } = &*self.shared;
+        let from = began.elapsed();
+        act();
+        let (publishes, leases) = {
+            let history = history.lock();
+            (history.publishes.len(), history.leases.len())
+        };
+        until("the work to go on", PATIENCE, || {
+            let history = history.lock();
+            let stored = history.publishes[publishes..].iter().filter(|one| matches!(one.2, Outcome::At(_)));
+            let is_back = |key| stored.clone().filter(|(_, order, _)| order.0 == key).count() >= 5;
+            let is_settled = history.leases[leases..].iter().any(|lease| lease.is_settled);
+            ((0..KEYS).all(is_back) && is_settled).then_some(())
+        });
+        let history = history.lock();
+        let ends = history.receipts().rev().map(|(time, _)| time.end).take_while(|end| *end > from);
+        let ends: Vec<Duration> = ends.chain([from]).collect();
+        ends.windows(2).map(|pair| pair[0] - pair[1]).max().unwrap_or_default()
+    }
+
+    /// Lets the work come to its end, and checks the history and the replicas.
+    pub fn judge(self, cluster: &Cluster) {
+        let Self { shared, publishers, runtime } = self;
+        shared.is_over.store(true, Ordering::SeqCst);
+        publishers.into_iter().for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
+        until("all orders to be done", PATIENCE, || (cluster.stat("orders", "length") == 0).then_some(()));
+        let [stored, done] = ["orders", "done"].map(|queue| runtime.block_on(shared.all_of(queue)));
+        drop(runtime);
+        let done = done.into_iter().map(|(_, order)| order).collect();
+        let history = History { stored, done, ..std::mem::take(&mut *shared.history.lock()) };
+        assert_eq!(history.check(), Ok(()));
+        cluster.converge();
+        let (stored, leases, reads) = (history.stored.len(), history.leases.len(), history.reads.len());
+        println!(
+            "judged: {} publishes, {stored} stored, {leases} deliveries, {reads} reads",
+            history.publishes.len()
+        );
+    }
+}
+
+impl Shared {
+    fn client(&self) -> Client {
+        Client::builder().endpoints(self.endpoints.split(',')).timeout(s(30)).build().expect("a client")
+    }
+
+    async fn publish(self: Arc<Self>, key: u8) {
+        let (queue, mut producer) = (self.client().queue::<Order>("orders"), None);
+        for number in (0..).take_while(|_| !self.is_over.load(Ordering::SeqCst)) {
+            sleep(PAUSE).await;
+            let Some(open) = &producer else {
+                producer = queue.producer().open().await.ok();
+                continue;
+            };
+            let (began, message) = (self.began.elapsed(), Message::new((key, number)).key(vec![key]));
+            let outcome = match async { open.send(message).await?.await }.await {
+                Ok(receipt) => Outcome::At(receipt.position),
+                Err(Error::Refused(_)) => Outcome::Refused,
+                Err(_) => Outcome::Unknown,
+            };
+            producer.take_if(|_| !matches!(outcome, Outcome::At(_)));
+            self.history.lock().publishes.push((began..self.began.elapsed(), (key, number), outcome));
+        }
+    }
+
+    async fn work(self: Arc<Self>) {
+        let client = self.client();
+        let [orders, done] = ["orders", "done"].map(|name| client.queue::<Order>(name));
+        loop {
+            sleep(PAUSE).await;
+            let Ok(mut consumer) = orders.consumer().credit(1).attach().await else { continue };
+            while let Some(Ok(delivery)) = consumer.next().await {
+                let (order, position, token) = (delivery.value, delivery.position, delivery.token);
+                let is_settled =
+                    client.transaction().ack(&delivery).publish(&done, order).commit().await.is_ok();
+                self.history.lock().leases.push(Lease { order, position, token, is_settled });
+                if !is_settled {
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn read(self: Arc<Self>) {
+        let queues = self.client().queues();
+        loop {
+            sleep(PAUSE).await;
+            let began = self.began.elapsed();
+            if let Ok(stat) = queues.stat("orders", "kept").await {
+                self.history.lock().reads.push((began..self.began.elapsed(), stat.last_position));
+            }
+        }
+    }
+
+    async fn all_of(&self, queue: &str) -> Vec<(u64, Order)> {
+        let (mut reader, mut all) =
+            (self.client().queues().read(queue, Start::Earliest, 0, false), Vec::new());
+        while let Some(message) = reader.next().await {
+            let message = message.expect("a cluster without faults answers");
+            all.push((message.position, message.json().expect("an order")));
+        }
+        all
+    }
+}
