@@ -23,7 +23,7 @@ fn a_bundle_has_every_member_that_answers_and_no_secret() {
     let mut cluster = Cluster::start(3, &["--otlp-endpoint", &collector]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", SECRET]).ok();
-    let path = cluster.path("bundle.tar");
+    let path = cluster.file("bundle.tar", "an older one");
     assert_eq!(cluster.json(&["debug", "bundle", &path])["missing"], serde_json::json!([]));
     assert_eq!(fs::metadata(&path).expect("a file").permissions().mode() & 0o77, 0);
     let all = files(&path);

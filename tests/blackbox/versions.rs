@@ -55,11 +55,8 @@ impl StandIn {
         Self { runtime, peer, hello, leader, last, term }
     }
 
-    /// Sends one entry that follows what there is, as a committed one. Returns what became of it.
-    fn send(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
-        let id = wire::LogId { term: self.term, node: self.leader.id, index: self.last.index + 1 };
-        let entry = wire::Entry { id: Some(id), kind, payload: payload.into() };
-        let request = wire::AppendRequest {
+    fn heartbeat(&self) -> wire::AppendRequest {
+        wire::AppendRequest {
             route: Some(wire::Route {
                 cluster_id: self.hello.cluster_id.clone(),
                 from: self.leader.id,
@@ -69,10 +66,15 @@ impl StandIn {
             }),
             vote: Some(wire::Vote { term: self.term, node: self.leader.id, committed: true }),
             prev: Some(self.last),
-            entries: vec![entry],
-            committed: Some(id),
             ..wire::AppendRequest::default()
-        };
+        }
+    }
+
+    /// Sends one entry that follows what there is, as a committed one. Returns what became of it.
+    fn send(&mut self, kind: u32, payload: impl Into<Bytes>) -> Result<(), tonic::Status> {
+        let id = wire::LogId { term: self.term, node: self.leader.id, index: self.last.index + 1 };
+        let entry = wire::Entry { id: Some(id), kind, payload: payload.into() };
+        let request = wire::AppendRequest { entries: vec![entry], committed: Some(id), ..self.heartbeat() };
         let appended = self.runtime.block_on(async {
             let answers = self.peer.append(futures::stream::iter([request.clone()])).await?;
             let answer = answers.into_inner().message().await?;
@@ -146,6 +148,26 @@ fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
         stand_in.last.index.max(stand_in.hello.tails[0].last.unwrap().index + 2)
     );
     ended.fails(UNREADABLE, &["cannot be read", &at, "command 0 of it has no verb that this program knows"]);
+}
+
+/// P10: also where nothing is written, and so no 64th entry comes.
+#[test]
+fn a_state_that_differs_at_the_end_of_a_quiet_log_ends_the_node() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (mut stand_in, follower) = StandIn::of(&mut cluster);
+    stand_in.send(1, batch(1, vec![Verb::Tick(Tick {})])).expect("it is taken");
+    let theirs = Some(wire::Checkpoint { index: stand_in.last.index, digest: Bytes::from_static(&[7; 16]) });
+    let verdict = wire::AppendRequest {
+        checkpoint: theirs.clone(),
+        differs: theirs,
+        committed: Some(stand_in.last),
+        ..stand_in.heartbeat()
+    };
+    until("its end", s(30), || {
+        let _ = stand_in.runtime.block_on(stand_in.peer.heartbeat(verdict.clone())); // it may be at its end
+        (!cluster.node(follower).is_running()).then_some(())
+    });
+    cluster.node(follower).wait_end(s(1)).fails(9, &["07070707"]);
 }
 
 /// A version that this program does not read is raised without it: it ends there, and where it hears of it.

@@ -1,7 +1,7 @@
 //! `quorate debug bundle`: one archive of what the members report, to attach to a report of a problem.
 
-use std::fs::OpenOptions;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::{OpenOptions, Permissions};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -105,6 +105,9 @@ impl Bundle {
 
     fn write(&self, path: &Path) -> std::io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        if file.metadata()?.is_file() {
+            file.set_permissions(Permissions::from_mode(0o600))?; // it may have been there
+        }
         // The files in it get its own owner and time.
         let mut header = tar::Header::new_gnu();
         header.set_metadata(&file.metadata()?);

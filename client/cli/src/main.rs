@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no leader or no connection;
 //! of a node, 5 its data directory is gone, 6 it was asked to stop and its disk did not answer in time, 7 its
-//! program cannot read what the cluster writes, 8 it was removed from the cluster.
+//! program cannot read what the cluster writes, 8 it was removed from the cluster, 9 its state differs.
 
 mod advice;
 mod audit;

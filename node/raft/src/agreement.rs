@@ -102,7 +102,8 @@ impl Checkpoints {
     pub(crate) fn answer(&self, asked: Option<Checkpoint>, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let index = asked?.index;
         let there = self.at(index).or_else(|| now.filter(|now| now.index == index));
-        there.or_else(|| self.newest())
+        // The verdict on this answer may follow.
+        there.inspect(|there| self.keep(*there)).or_else(|| self.newest())
     }
 
     /// Why this replica must end if `theirs` is what the others have.

@@ -1,14 +1,19 @@
 //! What a node reports of itself when a problem is investigated.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::access::Need;
+use super::access::credentials::Credentials;
 use super::error::QueryError;
+use super::metrics::Samples;
 use super::process::Process;
 use super::{Context, Service};
 
+/// The figures of the queues are left out after this: a node that is stuck must still report.
+const QUEUES_WITHIN: Duration = Duration::from_millis(500);
+
 /// A node's report.
-#[derive(Debug)]
 pub struct Diagnosis {
     /// Its name.
     pub name: String,
@@ -18,6 +23,8 @@ pub struct Diagnosis {
     pub settings: String,
     /// See [`Process::log`].
     pub log: String,
+    /// Its metrics.
+    pub samples: Samples,
 }
 
 impl Service {
@@ -30,11 +37,15 @@ impl Service {
     ///
     /// # Errors
     /// The caller is no administrator, or the node is no member yet.
-    pub fn diagnose(&self, context: &Context) -> Result<Diagnosis, QueryError> {
+    pub async fn diagnose(&self, context: &Context, who: &Credentials) -> Result<Diagnosis, QueryError> {
         context.permit(Need::Admin)?;
         let (me, _) = self.member()?;
+        let samples = match tokio::time::timeout(QUEUES_WITHIN, self.metrics(Some(who))).await {
+            Ok(Ok(samples)) => samples,
+            Ok(Err(_)) | Err(_) => self.metrics(None).await.unwrap_or_default(),
+        };
         let process = self.0.process.get();
         let (settings, log) = process.map(|process| (process.settings(), process.log())).unwrap_or_default();
-        Ok(Diagnosis { name: me.name.clone(), program: env!("CARGO_PKG_VERSION"), settings, log })
+        Ok(Diagnosis { name: me.name.clone(), program: env!("CARGO_PKG_VERSION"), settings, log, samples })
     }
 }

@@ -36,8 +36,10 @@ impl Service {
         let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
         match self.decide(first).await? {
             Ok(principal) => return Ok(principal),
-            Err(why) if shard.check_leader().is_ok() => tracing::debug!("asked again: {why:?}"),
-            Err(_) => return Err(shard.check_leader().expect_err("it does not lead").into()),
+            Err(why) => {
+                shard.check_leader()?;
+                tracing::debug!("asked again: {why:?}");
+            }
         }
         // A new leader may not have applied everything yet.
         let again = shard.read(|state| self.look_up(state, credentials, now_ms)).await?.0?;

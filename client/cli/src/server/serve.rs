@@ -27,6 +27,8 @@ use crate::output::print_line;
 const REMOVED: u8 = 8;
 /// Exit code of a node whose program is too old, or too new, for what the cluster writes.
 const UNREADABLE: u8 = 7;
+/// Exit code of a node whose state is not that of the others: started again, it would hide that from alerts.
+const DIFFERS: u8 = 9;
 
 /// A node that has been shut down has let go of its directory by then.
 const LETS_GO_WITHIN: Duration = Duration::from_secs(5);
@@ -380,7 +382,7 @@ fn failed(name: &str, is_in_pod: bool, why: &Ending) -> Failure {
     }
     if let Ending::Differs { .. } = why {
         let action = "look at its memory and disk; remove the member and let it join as a new one, with an empty data directory";
-        return Failure::new(format!("{name} has stopped: {why}"), action);
+        return Failure { code: DIFFERS, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
     if let Ending::TooLarge { .. } = why {
         let action = "start it again: it follows whom the others have elected. Report it, since no entry should be so large";

@@ -135,9 +135,9 @@ impl Cluster for Api {
     ) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let who = credentials(&request);
         let context = self.admit(&who, String::new()).await?;
-        let Diagnosis { name, program, settings, log } = self.0.diagnose(&context).map_err(Failure::from)?;
+        let Diagnosis { name, program, settings, log, samples } =
+            self.0.diagnose(&context, &who).await.map_err(Failure::from)?;
         // The rest is of use without them.
-        let samples = self.0.metrics(Some(&who)).await.unwrap_or_default();
         let metrics = openmetrics::page(samples).unwrap_or_default();
         self.long(v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
     }

@@ -26,6 +26,8 @@
 //!   cluster, it takes ten times the error to get right; meanwhile time runs at 90 to 110 % and every
 //!   deadline is still met by that time. Clocks that are mended and a restart of all nodes bring it forward
 //!   at once; nothing ever brings it back.
+//! * One clock that is behind has the same effect if the first leader needs its vote, and never hears enough
+//!   other voters: of two clocks that differ, the earlier one does less harm.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -38,6 +38,8 @@ pub struct Installer {
     group_bytes: usize,
     rows: u64,
     last_key: Vec<u8>,
+    /// The outcome of the last job, until somebody has seen it.
+    pending: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
 impl Drop for Installer {
@@ -50,14 +52,15 @@ impl Drop for Installer {
 impl Installer {
     pub(crate) async fn new(state: State, number: u64, bytes: u64) -> Result<Installer, Error> {
         let (group, last_key) = Default::default();
-        let installer = Installer { state, number, group, group_bytes: 0, rows: 0, last_key };
+        let mut installer =
+            Installer { state, number, group, group_bytes: 0, rows: 0, last_key, pending: None };
         installer.ask(|done| Job::Begin { number, bytes, done }).await?;
         Ok(installer)
     }
 
     /// Takes the next chunk, and returns when it is in memory or written; nothing is synced yet. At most one
     /// group of chunks is in memory and one on its way. A future that is dropped after its first poll has
-    /// taken the chunk; if writing it fails, the next group fails.
+    /// taken the chunk; then [`written`](Installer::written) has the outcome.
     ///
     /// # Errors
     /// [`Error::BadChunk`] if it is damaged or its keys do not follow those before,
@@ -84,6 +87,17 @@ impl Installer {
         self.ask(|done| Job::Rows { number, group, done }).await
     }
 
+    /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel safe.
+    ///
+    /// # Errors
+    /// As that call.
+    pub async fn written(&mut self) -> Result<(), Error> {
+        let Some(pending) = &mut self.pending else { return Ok(()) };
+        let outcome = pending.await;
+        self.pending = None;
+        outcome.unwrap_or_else(|_| Err(self.state.closed()))
+    }
+
     /// Replaces the whole state by what was received. It is on disk when this returns. `rows` is how many
     /// rows the sender says there are. Nothing may be applied meanwhile. Dropping the future does not undo it
     /// once it was asked for.
@@ -106,9 +120,13 @@ impl Installer {
         std::mem::take(&mut self.group)
     }
 
-    async fn ask(&self, job: impl FnOnce(oneshot::Sender<Result<(), Error>>) -> Job) -> Result<(), Error> {
+    async fn ask(
+        &mut self,
+        job: impl FnOnce(oneshot::Sender<Result<(), Error>>) -> Job,
+    ) -> Result<(), Error> {
         let (done, wait) = oneshot::channel();
         self.state.send(job(done))?;
-        wait.await.unwrap_or_else(|_| Err(self.state.closed()))
+        self.pending = Some(wait);
+        self.written().await
     }
 }

@@ -171,6 +171,20 @@ fn who_gives_up_leaves_nothing_and_a_later_snapshot_takes_the_place_of_an_earlie
 }
 
 #[test]
+fn the_error_of_a_chunk_that_nobody_waited_for_is_kept() {
+    runtime().block_on(async {
+        let (from, to) = (Node::of(300), Node::new(3, StateOptions::default(), &runner(false)));
+        let mut replaced = to.state.install(0).await.unwrap();
+        let _other = to.state.install(0).await.unwrap();
+        let mut snapshot = from.state.snapshot().await.unwrap();
+        while let Some(chunk) = snapshot.next_chunk().unwrap() {
+            futures::FutureExt::now_or_never(replaced.chunk(chunk.bytes)).transpose().unwrap();
+        }
+        assert_eq!(replaced.written().await, Err(Error::SnapshotReplaced { shard: 0 }));
+    });
+}
+
+#[test]
 fn a_snapshot_without_room_is_refused_with_figures_and_the_state_goes_on() {
     runtime().block_on(async {
         // The disk says before it begins that there is none.
