@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::mpsc;
 
@@ -12,6 +11,7 @@ use super::applied::{self, Applied};
 use super::fresh::Fresh;
 use super::in_log::{self, Needed};
 use super::job::Job;
+use super::key::Key;
 use super::overlay::Overlay;
 use super::row::{self, Stored, Value};
 use super::shared::{Core, Levels};
@@ -199,7 +199,7 @@ fn put_rows<'a>(
     shard: ShardId,
     map: &Map,
     txn: &mut heed::RwTxn,
-    rows: impl Iterator<Item = (&'a Bytes, &'a Option<Value>)>,
+    rows: impl Iterator<Item = (&'a Key, &'a Option<Value>)>,
     mut in_log: u64,
 ) -> Result<u64, Fault> {
     for (key, value) in rows {

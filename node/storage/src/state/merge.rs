@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::key::Key;
 use super::overlay::Overlay;
 use super::row::{self, Stored, Value};
 use super::shared::{Core, Levels};
@@ -79,8 +80,9 @@ impl<'a> Disk<'a> {
 
 /// The value at `key`. `overlays` from new to old.
 pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Option<Bytes>, Error> {
+    let sought = Key::new(key);
     for overlay in overlays {
-        if let Some(value) = overlay.get(key) {
+        if let Some(value) = overlay.get(&sought) {
             return value.as_ref().map(|value| disk.of(value)).transpose();
         }
     }
@@ -105,7 +107,8 @@ pub(crate) fn first(overlays: &[&Overlay], disk: &Disk, from: &[u8], to: &[u8]) 
     if from >= to {
         return Ok(Search::NOTHING);
     }
-    let levels = levels(overlays, |overlay| overlay.from(from).take_while(|(key, _)| key[..] < *to));
+    let start = Key::new(from);
+    let levels = levels(overlays, |overlay| overlay.from(&start).take_while(|(key, _)| key[..] < *to));
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a < b);
     }
@@ -119,7 +122,8 @@ pub(crate) fn last(overlays: &[&Overlay], disk: &Disk, from: &[u8], to: &[u8]) -
     if from >= to {
         return Ok(Search::NOTHING);
     }
-    let levels = levels(overlays, |overlay| overlay.below(to).take_while(|(key, _)| key[..] >= *from));
+    let end = Key::new(to);
+    let levels = levels(overlays, |overlay| overlay.below(&end).take_while(|(key, _)| key[..] >= *from));
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a > b);
     }
@@ -144,13 +148,13 @@ fn merge<'a, 'd, L, D>(
     before: impl Fn(&[u8], &[u8]) -> bool,
 ) -> Result<Search, Error>
 where
-    L: Iterator<Item = (&'a Bytes, &'a Option<Value>)>,
+    L: Iterator<Item = (&'a Key, &'a Option<Value>)>,
     D: Iterator<Item = Result<(&'d [u8], &'d [u8]), heed::Error>>,
 {
     let mut stored = rows.next().transpose().map_err(|e| disk.failed(&e))?;
     let mut dead = 0;
     loop {
-        let mut best: Option<&Bytes> = None;
+        let mut best: Option<&Key> = None;
         for level in levels.iter_mut().flatten() {
             if let Some((key, _)) = level.peek()
                 && best.is_none_or(|best| before(key, best))
@@ -162,21 +166,20 @@ where
             (None, None) => return Ok(Search { found: None, dead }),
             (Some(key), Some((below, _))) if before(key, below) => (key, false),
             (Some(key), None) => (key, false),
-            (Some(key), Some((below, _))) if key.as_ref() == below => (key, true),
+            (Some(key), Some((below, _))) if key[..] == *below => (key, true),
             (_, Some((key, stored))) => {
                 let value = disk.value(key, stored)?;
                 return Ok(Search { found: Some((Bytes::copy_from_slice(key), value)), dead });
             }
         };
-        let key = key.clone();
         let mut decided: Option<&Option<Value>> = None;
         for level in levels.iter_mut().flatten() {
-            if let Some((_, value)) = level.next_if(|(k, _)| **k == key) {
+            if let Some((_, value)) = level.next_if(|(k, _)| *k == key) {
                 decided = decided.or(Some(value));
             }
         }
         if let Some(Some(value)) = decided {
-            return Ok(Search { found: Some((key, disk.of(value)?)), dead });
+            return Ok(Search { found: Some((Bytes::copy_from_slice(key), disk.of(value)?)), dead });
         }
         dead += 1;
         if on_disk {

@@ -19,6 +19,7 @@ mod gaps;
 mod in_log;
 mod install;
 mod job;
+mod key;
 mod merge;
 mod options;
 mod overlay;

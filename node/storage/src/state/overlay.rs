@@ -1,22 +1,22 @@
 //! Rows in memory, tombstones among them.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
 
+use super::key::Key;
 use super::row::Value;
 
 /// Values shorter than this are copied out of the entry that they came in: a row that stays would otherwise
 /// keep the whole entry, which is up to some hundred times as big.
 const COPY_BELOW: usize = 16 << 10;
-/// About what the tree and two reference-counted buffers take beside the bytes.
+/// About what the tree and the buffer of a value take beside the bytes.
 const ROW_COST: u64 = 128;
 
 /// An ordered set of changes.
 #[derive(Default)]
 pub(crate) struct Overlay {
-    rows: BTreeMap<Bytes, Option<Value>>,
+    rows: BTreeMap<Key, Option<Value>>,
     cost: u64,
     in_log: u64,
 }
@@ -33,7 +33,7 @@ impl Overlay {
     }
 
     /// What it says about `key`: nothing, removed, or a value.
-    pub fn get(&self, key: &[u8]) -> Option<&Option<Value>> {
+    pub fn get(&self, key: &Key) -> Option<&Option<Value>> {
         self.rows.get(key)
     }
 
@@ -41,16 +41,13 @@ impl Overlay {
     pub fn set(&mut self, key: &[u8], value: Option<Value>) {
         let value = value.map(independent);
         self.add(key.len(), value.as_ref());
-        if let Some(slot) = self.rows.get_mut(key) {
-            let old = std::mem::replace(slot, value);
+        if let Some(old) = self.rows.insert(Key::new(key), value) {
             self.subtract(key.len(), old.as_ref());
-        } else {
-            self.rows.insert(Bytes::copy_from_slice(key), value);
         }
     }
 
     /// Says nothing about `key` any more.
-    pub fn forget(&mut self, key: &[u8]) {
+    pub fn forget(&mut self, key: &Key) {
         if let Some(old) = self.rows.remove(key) {
             self.subtract(key.len(), old.as_ref());
         }
@@ -73,17 +70,17 @@ impl Overlay {
 
     /// The changes from `key` on, ascending. The tree is searched once: a second bound would cost as much
     /// again.
-    pub fn from(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Option<Value>)> {
-        self.rows.range::<[u8], _>((Included(key), Unbounded))
+    pub fn from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Option<Value>)> {
+        self.rows.range(key..)
     }
 
     /// The changes below `key`, descending.
-    pub fn below(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Option<Value>)> {
-        self.rows.range::<[u8], _>((Unbounded, Excluded(key))).rev()
+    pub fn below(&self, key: &Key) -> impl Iterator<Item = (&Key, &Option<Value>)> {
+        self.rows.range(..key).rev()
     }
 
     /// All changes in order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Option<Value>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Key, &Option<Value>)> {
         self.rows.iter()
     }
 

@@ -12,6 +12,7 @@ use super::State;
 use super::gaps::{Gaps, next_to};
 use super::in_log::Entry;
 use super::job::Job;
+use super::key::Key;
 use super::merge::{self, Disk};
 use super::overlay::Overlay;
 use super::row::Value;
@@ -99,7 +100,7 @@ impl<'a> StateWriter<'a> {
 
 /// The removed keys that no level below the active one has. A tombstone for them would hide nothing, and a
 /// queue's rows come and go so fast that scans would wade through them.
-fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<Bytes>, Error> {
+fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<Key>, Error> {
     let mut keys = Vec::new();
     for (key, value) in mine.iter() {
         if value.is_some() {

@@ -1,0 +1,86 @@
+//! The key of a row in memory. Applying an entry mostly searches trees of these, so a key has its first bytes
+//! in itself: comparing two follows no pointer, and making one allocates nothing.
+
+use std::cmp::Ordering;
+use std::ops::Deref;
+
+/// Only keys with names or hashes in them are longer.
+const HEAD_BYTES: usize = 32;
+
+/// Ordered as its bytes are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Key {
+    /// Filled up with zeros.
+    head: [u8; HEAD_BYTES],
+    whole: Whole,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Whole {
+    /// So many bytes of the head.
+    Short(u8),
+    Long(Box<[u8]>),
+}
+
+impl Key {
+    pub fn new(bytes: &[u8]) -> Self {
+        let (mut head, len) = ([0; HEAD_BYTES], bytes.len().min(HEAD_BYTES));
+        head[..len].copy_from_slice(&bytes[..len]);
+        Self {
+            head,
+            whole: if len == bytes.len() { Whole::Short(len as u8) } else { Whole::Long(bytes.into()) },
+        }
+    }
+}
+
+impl Deref for Key {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.whole {
+            Whole::Short(len) => &self.head[..usize::from(*len)],
+            Whole::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        for (own, other) in self.head.as_chunks().0.iter().zip(other.head.as_chunks().0) {
+            let (own, other) = (u64::from_be_bytes(*own), u64::from_be_bytes(*other));
+            if own != other {
+                return own.cmp(&other);
+            }
+        }
+        self[..].cmp(&other[..])
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// They differ late, around the end of the head, and often only by zeros.
+        #[test]
+        fn keys_are_ordered_as_their_bytes(
+            both in vec(0..2_u8, 0..40),
+            ends in [vec(0..2_u8, 0..4), vec(0..2_u8, 0..4)],
+        ) {
+            let [a, b] = ends.map(|end| [both.clone(), end].concat());
+            prop_assert_eq!(&Key::new(&a)[..], &a[..]);
+            prop_assert_eq!(Key::new(&a).cmp(&Key::new(&b)), a.cmp(&b));
+            prop_assert_eq!(Key::new(&a) == Key::new(&b), a == b);
+        }
+    }
+}
