@@ -102,13 +102,14 @@ impl Checkpoints {
     pub(crate) fn answer(&self, asked: Option<Checkpoint>, now: Option<Checkpoint>) -> Option<Checkpoint> {
         let index = asked?.index;
         let there = self.at(index).or_else(|| now.filter(|now| now.index == index));
-        // The verdict on this answer may follow.
-        there.inspect(|there| self.keep(*there)).or_else(|| self.newest())
+        there.or_else(|| self.newest())
     }
 
-    /// Why this replica must end if `theirs` is what the others have.
-    pub(crate) fn against(&self, theirs: Checkpoint) -> Option<Ending> {
-        let mine = self.at(theirs.index).filter(|mine| mine.digest != theirs.digest)?;
+    /// Why this replica must end if `theirs` is what the others have. Where the state stands, `now`, counts
+    /// only as long as it stands there: a replica that had moved on could not be heard about it.
+    pub(crate) fn against(&self, theirs: Checkpoint, now: Option<Checkpoint>) -> Option<Ending> {
+        let mine = self.answer(Some(theirs), now);
+        let mine = mine.filter(|mine| mine.index == theirs.index && mine.digest != theirs.digest)?;
         Some(differs(mine, theirs))
     }
 }

@@ -45,8 +45,8 @@ fn a_follower_that_differs_from_two_others_is_stopped() {
     assert_eq!(cluster.0.verdict_on(3), None);
     // And it does what it is told.
     let its = applied(8);
-    assert!(matches!(its.against(checkpoint(7)), Some(Ending::Differs { index: AT, .. })));
-    assert_eq!(applied(7).against(checkpoint(7)), None);
+    assert!(matches!(its.against(checkpoint(7), None), Some(Ending::Differs { index: AT, .. })));
+    assert_eq!(applied(7).against(checkpoint(7), None), None);
 }
 
 #[test]

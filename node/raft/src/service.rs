@@ -383,11 +383,9 @@ impl Peer for PeerApi {
         response.report = Some(report_to_wire(&replica.health().report(), replica.wall_ms()));
         // Only who leads is answered; what it says is for this replica if that has another digest there.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
-            response.checkpoint = {
-                let now = agreement::now(replica.state());
-                replica.checkpoints().answer(asked, now).map(Into::into)
-            };
-            if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs)) {
+            let now = agreement::now(replica.state());
+            response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);
+            if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs, now)) {
                 replica.gate().end().because(why);
             }
         }

@@ -14,6 +14,7 @@ use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::state::{Chunks, Cursor, State};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -32,6 +33,8 @@ const CHUNKS_IN_FLIGHT: usize = 1;
 const LATE: Duration = Duration::from_millis(100);
 /// A snapshot can resume after so many of the last chunks: four times what fits a stream's window.
 const MARKS_MAX: usize = 256;
+/// After the last chunk a snapshot can resume for so long at most: a lost connection shows within 4 s.
+const LINGER: Duration = Duration::from_secs(5);
 /// A receiver that cannot be reached is asked this often.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -96,8 +99,9 @@ pub async fn send(
         bytes: snapshot.bytes(),
         ..Default::default()
     };
-    let (chunks, throttle) = (snapshot.read_ahead(), Throttle::new(bytes_per_second));
-    let mut sending = Sending { head, chunks, throttle, marks: VecDeque::new(), rows_most: 0 };
+    let (chunks, throttle) = (Some(snapshot.read_ahead()), Throttle::new(bytes_per_second));
+    let mut sending =
+        Sending { head, chunks, throttle, marks: VecDeque::new(), rows_most: 0, began: Instant::now() };
     loop {
         match sending.stream(client, progress).await {
             Err(NotSent::Interrupted(why)) if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) => {
@@ -113,12 +117,14 @@ pub async fn send(
 /// A snapshot that is being sent.
 struct Sending {
     head: wire::SnapshotHead,
-    chunks: Chunks,
+    /// They hold their part of the log, so they are released soon after the last one.
+    chunks: Option<Chunks>,
     throttle: Throttle,
     /// The ends of the last chunks.
     marks: VecDeque<Mark>,
     /// Rows that are sent again are no progress.
     rows_most: u64,
+    began: Instant,
 }
 
 /// All that was sent up to the end of a chunk.
@@ -130,6 +136,10 @@ struct Mark {
 }
 
 impl Sending {
+    fn chunks(&mut self) -> Result<&mut Chunks, NotSent> {
+        self.chunks.as_mut().ok_or_else(|| failed("the snapshot was released before its answer came"))
+    }
+
     /// Sends the rest in one stream.
     async fn stream(
         &mut self,
@@ -138,7 +148,20 @@ impl Sending {
     ) -> Result<Vote, NotSent> {
         let (parts, sent) = mpsc::channel(CHUNKS_IN_FLIGHT);
         let answer = async { client.snapshot(ReceiverStream::new(sent)).await.map_err(NotSent::from) };
-        let ((), answer) = futures::try_join!(self.produce(parts, progress), answer)?;
+        let fails = async {
+            if let Err(why) = self.produce(parts, progress).await {
+                return why;
+            }
+            // A short one is sent again sooner than it is waited for.
+            tokio::time::sleep(LINGER.min(self.began.elapsed())).await;
+            self.chunks = None;
+            std::future::pending().await
+        };
+        let answer = tokio::select! {
+            biased;
+            why = fails => return Err(why),
+            answer = answer => answer?,
+        };
         answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("an answer without a vote"))
     }
 
@@ -151,7 +174,7 @@ impl Sending {
         let send = |part| parts.send(wire::SnapshotRequest { part: Some(part) });
         let Mark { mut digest, mut rows, .. } = self.marks.back().cloned().unwrap_or_default();
         let _ = send(Part::Head(self.head.clone())).await;
-        while let Some(chunk) = self.chunks.next().await.map_err(failed)? {
+        while let Some(chunk) = self.chunks()?.next().await.map_err(failed)? {
             if buggify("raft/snapshot/give_up") {
                 return Err(failed("the transfer is given up half way"));
             }
@@ -178,6 +201,7 @@ impl Sending {
 
     /// The digest of what has arrived, once the receiver can be reached.
     async fn ask(&mut self, client: &mut PeerClient<Channel>) -> Result<Bytes, NotSent> {
+        self.chunks()?;
         let head = wire::SnapshotHead { asks: true, ..self.head.clone() };
         let question = wire::SnapshotRequest { part: Some(Part::Head(head)) };
         loop {
@@ -195,6 +219,7 @@ impl Sending {
         let at = at.ok_or_else(|| failed("the receiver has no part of this snapshot"))?;
         self.marks.truncate(at + 1);
         self.head.resumes = arrived;
-        self.chunks.rewind(self.marks[at].next.clone()).await.map_err(failed)
+        let next = self.marks[at].next.clone();
+        self.chunks()?.rewind(next).await.map_err(failed)
     }
 }
