@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::{QUORATE, command::Output, ports, s, until};
 
@@ -181,6 +181,10 @@ impl Node {
     /// SIGSTOP: alive, and silent.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
+        // One thread takes the signal when it gets a core. Until then the others still answer.
+        let child = WaitId::Pid(Pid::from_child(self.child.as_ref().expect("it runs")));
+        let stands = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(child, stands).expect("a child can be waited for");
     }
 
     /// SIGCONT.
