@@ -19,7 +19,7 @@ use crate::connect::{Address, Channel, Connector, channel};
 use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error};
 use crate::random::Random;
-use crate::silence::ASK_AGAIN;
+use crate::silence::ASK_DURING_ELECTION;
 use crate::status::{Verdict, judge};
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
@@ -231,7 +231,7 @@ impl Router {
         // Trying a silent node takes a second, and that is when the others elect the next one.
         let elected = async {
             loop {
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(ASK_DURING_ELECTION).await;
                 if matches!(self.ask_others(&current.address).await, Heard::Moved) {
                     return true;
                 }

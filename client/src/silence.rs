@@ -7,7 +7,9 @@ use tokio::time::Instant;
 /// A leader that leaves what was asked unanswered for so long may be cut off: the other nodes are asked.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
 /// They elect a new one some time after they noticed: they are asked again this often.
-pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(200);
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// They are asked this often while they name a leader that answers nothing at all: its successor is near.
+pub(crate) const ASK_DURING_ELECTION: Duration = Duration::from_millis(40);
 
 /// Watches one stream.
 pub(crate) struct Silence {

@@ -7,8 +7,8 @@ ENV RUSTUP_TOOLCHAIN=1.95.0
 ARG SOURCE_DATE_EPOCH=0
 WORKDIR /quorate
 COPY . .
-RUN cargo build --release --locked
-RUN python3 helm/image/oci.py --tree /image target/release/quorate
+RUN cargo build --profile dist --locked
+RUN python3 helm/image/oci.py --tree /image target/dist/quorate
 
 FROM scratch
 COPY --from=build /image /

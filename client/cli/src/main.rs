@@ -327,14 +327,14 @@ Examples:
 /// Reads the command line, runs the verb, and says what went wrong if it did.
 fn main() -> ExitCode {
     let matches = help::command().get_matches(); // clap exits with 2 for wrong usage
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let typed = Typed::new(&matches);
     let options = Options::of(typed.given);
     let format = typed.given.try_get_one("output").ok().flatten().copied().unwrap_or(Format::Table);
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match runtime_for(&mut cli.verb).enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return Failure::new(format!("the runtime cannot start: {error}"), "").report(format),
     };
@@ -350,6 +350,14 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(format),
+    }
+}
+
+fn runtime_for(verb: &mut Verb) -> tokio::runtime::Builder {
+    match verb {
+        #[cfg(feature = "node")]
+        Verb::Serve(args) => args.runtime(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
     }
 }
 

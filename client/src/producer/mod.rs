@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -304,7 +305,8 @@ impl<T, C: Codec<T>> Producer<T, C> {
         let closed = |_| self.shared.failure();
         let share = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.window_bytes);
         let room = self.shared.messages.acquire().await.map_err(closed)?;
-        let room_bytes = self.shared.bytes.acquire_many(share).await.map_err(closed)?;
+        // A batch ends where the runtime makes the sender yield. So a message counts once against its budget.
+        let room_bytes = unconstrained(self.shared.bytes.acquire_many(share)).await.map_err(closed)?;
         let (reply, receipt) = oneshot::channel();
         let handed_in = Instant::now();
         let item = Item { message, share, handed_in, deadline: handed_in + self.timeout, reply };

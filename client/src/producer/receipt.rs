@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 
 use crate::error::Error;
 
@@ -47,7 +48,8 @@ impl Future for Pending {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // The task answers everything before it ends; it was aborted by the producer's drop.
-        Pin::new(&mut self.receipt).poll(cx).map(|answer| {
+        // The receipts of a batch are taken in one turn, so that the room they free is filled by one batch.
+        Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx).map(|answer| {
             answer.unwrap_or_else(|_| Err(Error::Unknown { cause: Box::new(Error::Closed("producer")) }))
         })
     }

@@ -98,7 +98,7 @@ impl StateMachine {
         quorate_simpoint::touched(0, entry.len());
         let began = Instant::now();
         let mut writer = self.state.write_entry(id.index, entry);
-        let outcome = quorate_machine::apply_as(self.gate.versions(), &mut writer, entry).map_err(|e| {
+        let outcome = writer.apply(self.gate.versions(), entry).map_err(|e| {
             if let ApplyError::Unreadable(why) = &e {
                 self.gate.cannot_read(format!("the entry at index {}", id.index), why);
             }

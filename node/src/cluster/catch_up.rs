@@ -7,8 +7,10 @@ use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_raft::{Replica, ask_for_account};
 
-/// How often the leader is asked, and this node looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often this node is looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// How often the leader is asked, unless another one leads by then.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// The leader answers within this, or is asked again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,6 +41,6 @@ async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -
                 return Some(replica.committed);
             }
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        let _ = tokio::time::timeout(ASK_INTERVAL, leadership.changed()).await;
     }
 }

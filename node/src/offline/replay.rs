@@ -17,7 +17,7 @@ pub(super) fn apply(state: &State, record: &Record, versions: Versions) -> Resul
     let mut writer = state.write_entry(record.id.index, &record.payload);
     if record.kind == Kind::Commands {
         let failed = |e| quorate_raft::Error::Stopped(format!("entry {}: {e}", record.id.index));
-        quorate_machine::apply_as(versions, &mut writer, &record.payload).map_err(failed)?;
+        writer.apply(versions, &record.payload).map_err(failed)?;
     }
     Ok(writer.commit(record.id, None)?)
 }

@@ -11,6 +11,7 @@ use quorate_node::service::traces::Traces;
 use quorate_node::{Components, Config, Node, StartError, pod};
 use quorate_raft::Ending;
 use quorate_storage::disk::{DiskRunner as _, Threads};
+use tokio::runtime::Builder;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -109,6 +110,10 @@ pub struct Args {
     /// and deleting need it [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
+    /// Threads for clients and consensus, up to 1024; 0: one for each core. With 1 a quiet node needs less CPU,
+    /// and a busy one is limited to a core [default: 0]
+    #[arg(long, value_name = "N")]
+    threads: Option<String>,
     /// The leader speaks to its followers this often [default: 100ms]
     #[arg(long, value_name = "DURATION")]
     heartbeat: Option<String>,
@@ -188,9 +193,25 @@ pub struct Args {
     /// Show the settings that apply and where they come from, and end
     #[arg(long)]
     print_config: bool,
+    /// The settings as [`Args::runtime`] found them: their file may be a pipe, which can be read only once.
+    #[arg(skip)]
+    first: Option<Result<Settings, settings::Error>>,
 }
 
 impl Args {
+    /// The runtime that the settings ask for. [`run`] reports what is wrong with them.
+    pub fn runtime(&mut self) -> Builder {
+        let settings = self.first.insert(Settings::gather(self.flags(), self.config.as_deref()));
+        let threads = settings.as_ref().map_or(Ok(0), Settings::threads);
+        let mut runtime = Builder::new_multi_thread();
+        match threads {
+            Ok(0) | Err(_) => {}
+            Ok(1) => runtime = Builder::new_current_thread(),
+            Ok(threads) => _ = runtime.worker_threads(threads),
+        }
+        runtime
+    }
+
     fn flags(&self) -> BTreeMap<&'static str, String> {
         let given = [
             ("name", &self.name),
@@ -211,6 +232,7 @@ impl Args {
             ("user-requests-per-second", &self.user_requests_per_second),
             ("metrics-subscriptions-max", &self.metrics_subscriptions_max),
             ("disk-reserve", &self.disk_reserve),
+            ("threads", &self.threads),
             ("heartbeat", &self.heartbeat),
             ("election-timeout", &self.election_timeout),
             ("log-stall-after", &self.log_stall_after),
@@ -239,14 +261,15 @@ impl Args {
 }
 
 /// Serves until SIGTERM or SIGINT.
-pub async fn run(args: Args) -> Result<(), Failure> {
-    let print_config = args.print_config;
+pub async fn run(mut args: Args) -> Result<(), Failure> {
+    let (print_config, first) = (args.print_config, args.first.take());
     let gather = move || Settings::gather(args.flags(), args.config.as_deref());
-    let settings = gather().map_err(wrong)?;
+    let settings = first.unwrap_or_else(&gather).map_err(wrong)?;
     if print_config {
         return print_line(settings.print().trim_end());
     }
     let mut config = settings.config().map_err(wrong)?;
+    settings.threads().map_err(wrong)?;
     let backups = settings.backups().map_err(wrong)?;
     let first_backup = settings.place("restore-from").map_err(wrong)?;
     let collector = settings.otlp_endpoint().map(|endpoint| Collector::at(endpoint, &config.name));
@@ -261,7 +284,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             tracing::info!("SIGHUP: the levels of the log are as the settings have them now");
         }
         Err(e) => tracing::warn!("SIGHUP: the levels of the log stay as they are: {e}"),
-    })?;
+    })
+    .await?;
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
     let parts = Components { traces, first_backup, ..Components::system() };

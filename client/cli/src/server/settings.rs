@@ -17,7 +17,7 @@ use crate::backup::schedule::Schedule;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-const KEYS: [&str; 40] = [
+const KEYS: [&str; 41] = [
     "name",
     "data-dir",
     "client-addr",
@@ -36,6 +36,7 @@ const KEYS: [&str; 40] = [
     "user-requests-per-second",
     "metrics-subscriptions-max",
     "disk-reserve",
+    "threads",
     "heartbeat",
     "election-timeout",
     "log-stall-after",
@@ -191,6 +192,14 @@ impl Settings {
         Ok(config)
     }
 
+    /// Threads of the runtime; 0: one for each core.
+    pub fn threads(&self) -> Result<usize, Error> {
+        match number("threads", self.text("threads"))? {
+            threads @ 0..=1024 => Ok(threads),
+            _ => Err(Invalid { key: "threads", problem: "must be 0 to 1024".into() }.into()),
+        }
+    }
+
     /// Where spans of messages go, if anywhere.
     pub fn otlp_endpoint(&self) -> Option<&str> {
         self.0.get("otlp-endpoint").map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
@@ -327,6 +336,7 @@ fn default(key: &str) -> Option<String> {
         "log-stall-after" => Some(format!("{}s", config.raft.log_stall_after.as_secs())),
         "snapshot-rate" => Some(config.raft.snapshot_bytes_per_second.to_string()),
         "compact-above" => Some(config.compact_above_bytes.to_string()),
+        "threads" => Some("0".into()),
         "backup-every" => Some("1h".into()),
         "backup-keep" => Some("24".into()),
         "backup-rate" => Some("64MiB".into()),
@@ -373,7 +383,9 @@ fn is_switch(key: &str) -> bool {
 
 /// Whether a setting may be a plain number: of things, or of bytes.
 fn is_counted(key: &str) -> bool {
-    ["-max", "-reserve", "-per-second", "-rate", "-above", "-keep"].iter().any(|end| key.ends_with(end))
+    ["-max", "-reserve", "-per-second", "-rate", "-above", "-keep", "threads"]
+        .iter()
+        .any(|end| key.ends_with(end))
 }
 
 /// `n1=host:7401,n2=host:7401`.

@@ -4,8 +4,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use quorate_storage::disk::{DiskRunner as _, Threads};
-use tokio::signal::unix::SignalKind;
-use tokio::task::JoinHandle;
+use tokio::runtime::Builder;
+use tokio::signal::unix::{Signal, SignalKind};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::Failure;
@@ -16,35 +17,37 @@ const STOP_WITHIN: Duration = Duration::from_secs(15);
 /// What it exits with then.
 const NOT_IN_ORDER: i32 = 6;
 
-/// The request to stop, for a node. It is heard by a task of its own, since a start may hang in a call to the
-/// disk.
+/// The request to stop, for a node. A thread of its own hears it, since every thread of the runtime may hang
+/// in a call to the disk.
 pub(super) struct NodeStop {
     asked: CancellationToken,
-    listener: JoinHandle<()>,
 }
 
 impl NodeStop {
     /// `reload` is called at each SIGHUP.
-    pub(super) fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
-        let (mut stop, mut hangup) = (Stop::listen()?, listen(SignalKind::hangup())?);
-        let asked = CancellationToken::new();
-        let told = asked.clone();
-        let listener = tokio::spawn(async move {
-            let reloading = async {
-                while hangup.recv().await.is_some() {
-                    reload();
+    pub(super) async fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
+        let (asked, (report, listening)) = (CancellationToken::new(), oneshot::channel());
+        let stop = Self { asked: asked.clone() };
+        let hear = async move {
+            match Stop::listen().and_then(|stop| Ok((stop, listen(SignalKind::hangup())?))) {
+                Ok((stop, hangup)) => {
+                    let _ = report.send(Ok(()));
+                    asked.run_until_cancelled(until_stop(stop, hangup, reload)).await;
+                    asked.cancel();
                 }
-                pending::<()>().await;
-            };
-            tokio::select! {
-                biased;
-                () = stop.asked() => {}
-                () = reloading => {}
+                Err(failure) => _ = report.send(Err(failure)),
             }
-            end_in_time();
-            told.cancel();
-        });
-        Ok(Self { asked, listener })
+        };
+        let thread = async move {
+            match Builder::new_current_thread().enable_io().build() {
+                Ok(runtime) => runtime.block_on(hear),
+                Err(error) => tracing::error!(%error, "no runtime for signals"),
+            }
+        };
+        // It ends with the token, or with the process.
+        drop(Threads.run("quorate-signals", Box::pin(thread)));
+        listening.await.map_err(|_| Failure::new("the thread for signals cannot start", ""))??;
+        Ok(stop)
     }
 
     /// Returns when the node is to stop. Cancel safe.
@@ -55,8 +58,23 @@ impl NodeStop {
 
 impl Drop for NodeStop {
     fn drop(&mut self) {
-        self.listener.abort();
+        self.asked.cancel();
     }
+}
+
+async fn until_stop(mut stop: Stop, mut hangup: Signal, reload: impl Fn()) {
+    let reloading = async {
+        while hangup.recv().await.is_some() {
+            reload();
+        }
+        pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = stop.asked() => {}
+        () = reloading => {}
+    }
+    end_in_time();
 }
 
 /// From now on the process ends in bounded time: a disk that hangs would keep it for ever. A thread does it,

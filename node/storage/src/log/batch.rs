@@ -19,6 +19,7 @@ use twox_hash::XxHash3_64;
 
 use super::head::{self, Head};
 use super::index::Place;
+use super::pages::Pages;
 use super::record::{self, HEADER_BYTES};
 use super::segment::{BLOCK, Segment};
 use super::types::{Record, ShardId};
@@ -31,8 +32,12 @@ const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
 /// A longer buffer is not kept.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
-/// How much of a segment is read at once when it is looked through.
+/// How much of a segment is read at once where its records are short.
 const WINDOW_BYTES: u64 = 256 << 10;
+/// Behind a payload of this length only two blocks are read: the next payload is probably skipped, too.
+const SKIP_BYTES: u64 = 32 << 10;
+/// How much of a segment is read at once when each block is looked at.
+const SEARCH_BYTES: usize = 2 << 20;
 
 /// Where a batch stands: what the next one must say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +58,7 @@ pub(crate) fn blocks(heads: usize, record_bytes: u64) -> u64 {
 /// A batch on its way to the disk, which may want it aligned.
 #[derive(Default)]
 pub(crate) struct Buffer {
-    bytes: Vec<u8>,
-    /// Where the first whole block of memory begins in them.
-    start: usize,
+    bytes: Pages,
     /// So much of the batch is there.
     len: usize,
 }
@@ -97,30 +100,32 @@ impl Buffer {
         }
         let rest = self.len.next_multiple_of(BLOCK as usize) - self.len;
         self.put(&[0; BLOCK as usize][..rest]);
-        let at = self.start + SUMMED;
-        self.bytes[at..at + 8].copy_from_slice(&sum.to_le_bytes());
+        self.bytes[SUMMED..SUMMED + 8].copy_from_slice(&sum.to_le_bytes());
         (places, sum)
     }
 
     fn begin(&mut self, bytes: usize) {
-        let needed = bytes + BLOCK as usize;
-        if self.bytes.len() < needed {
-            let kept = needed <= BUFFER_BYTES_KEPT;
-            self.bytes = vec![0; if kept { needed.next_power_of_two() } else { needed }];
-            self.start = self.bytes.as_ptr().align_offset(BLOCK as usize);
+        if self.bytes.len() < bytes {
+            self.bytes = Pages::new(bytes);
         }
         self.len = 0;
     }
 
     fn put(&mut self, bytes: &[u8]) {
-        let from = self.start + self.len;
-        self.bytes[from..from + bytes.len()].copy_from_slice(bytes);
+        self.bytes[self.len..self.len + bytes.len()].copy_from_slice(bytes);
         self.len += bytes.len();
+    }
+
+    /// So many zeros, in the place of the last batch.
+    pub fn zeros(&mut self, bytes: usize) -> &[u8] {
+        self.begin(bytes);
+        self.bytes[..bytes].fill(0);
+        &self.bytes[..bytes]
     }
 
     /// The blocks of the batch.
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes[self.start..self.start + self.len]
+        &self.bytes[..self.len]
     }
 
     /// Gives back the memory of a batch that was longer than most.
@@ -149,11 +154,13 @@ pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
     bytes: Vec<u8>,
     from: u64,
+    /// The place that was asked for last.
+    asked: u64,
 }
 
 impl<'a> Window<'a> {
     pub fn new(segment: &'a Segment) -> Window<'a> {
-        Window { segment, bytes: Vec::new(), from: 0 }
+        Window { segment, bytes: Vec::new(), from: 0, asked: 0 }
     }
 
     /// `len` bytes from there; `None` beyond the end.
@@ -163,10 +170,13 @@ impl<'a> Window<'a> {
             return Ok(None);
         }
         if at < self.from || end > self.from + self.bytes.len() as u64 {
-            let until = (at + WINDOW_BYTES).max(end).min(self.segment.len);
+            let is_dense = (self.asked + 1..self.asked + SKIP_BYTES).contains(&at);
+            let ahead = if is_dense { (2 * self.bytes.len() as u64).min(WINDOW_BYTES) } else { 0 };
+            let until = (at + ahead.max(2 * BLOCK)).max(end).min(self.segment.len);
             self.bytes = self.segment.read(at, (until - at) as usize)?;
             self.from = at;
         }
+        self.asked = at;
         let from = (at - self.from) as usize;
         Ok(Some(&self.bytes[from..from + len]))
     }
@@ -223,6 +233,27 @@ impl<'a> Window<'a> {
             checksum: sum,
             end: end.next_multiple_of(BLOCK),
         }))
+    }
+
+    /// Where the first batch begins, from the block at `from` on, that has a higher number than `chain`.
+    ///
+    /// # Errors
+    /// [`Error::NewerFormat`], [`Error::Disk`].
+    pub fn later_batch(&mut self, mut from: u64, chain: Chain) -> Result<Option<u64>, Error> {
+        let mut pages = Pages::new(SEARCH_BYTES.min(self.segment.len as usize));
+        while let Some(start) = self.segment.next_written(from) {
+            let blocks = &mut pages[..SEARCH_BYTES.min((self.segment.len - start) as usize)];
+            self.segment.read_blocks(start, blocks)?;
+            for (at, block) in (start..).step_by(BLOCK as usize).zip(blocks.chunks(BLOCK as usize)) {
+                let number = block[24..].first_chunk().map(|number| u64::from_le_bytes(*number));
+                let seems_later = block.starts_with(MAGIC) && number > Some(chain.number);
+                if seems_later && self.batch(at, chain.seed)?.is_some() {
+                    return Ok(Some(at));
+                }
+            }
+            from = start + blocks.len() as u64;
+        }
+        Ok(None)
     }
 
     /// Whether the payloads of a batch are whole, too.

@@ -11,15 +11,19 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_simpoint::{Bug, planted};
 
+use super::batch::Buffer;
 use super::live::Live;
 use super::room::LogRoom;
-use super::segment::{BLOCK, Segment};
+use super::segment::{BLOCK, Cache, Segment};
 use crate::error::Error;
 use crate::map::Failure;
 use crate::stretch::is_full;
 
 /// A segment gets one part in so many of what the log holds.
 const PARTS: u64 = 8;
+/// The files of a log at its bound are longer than that: by the purged part of the first segment, the rest of
+/// the last one, the one that is kept ready, and what arrives until the purge.
+const BEYOND_SEGMENTS: u64 = 4;
 /// So much of the last segment is left for what makes room, where there is no other.
 const KEPT_BYTES: u64 = 256 << 10;
 /// A batch that is longer takes no notice of what the file system writes besides.
@@ -107,14 +111,14 @@ impl Files {
     }
 
     /// Writes blocks behind what is written, for which there is a [`place`](Files::place).
-    pub fn write(&mut self, blocks: &[u8]) -> Result<(), Failure> {
+    pub fn write(&mut self, blocks: &[u8], cache: Cache) -> Result<(), Failure> {
         let (last, at) = {
             let live = self.live.read();
             (live.last().cloned(), live.at())
         };
         let Some(last) = last else { return Err(Failure::Full) };
         // A file system that writes elsewhere each time may be full all the same.
-        if let Err(error) = last.write(at, blocks) {
+        if let Err(error) = last.write(at, blocks, cache) {
             self.torn = Some((Arc::clone(&last), at));
             return Err(failure(&last, &error));
         }
@@ -130,8 +134,7 @@ impl Files {
             return Ok(());
         }
         self.free.extend(released);
-        // As many as the log may need again before it is purged the next time.
-        let most = self.live.read().bytes().max(2 * self.size.min_bytes);
+        let most = self.free_bytes_max();
         while self.free.len() > 2 && self.free.iter().map(|free| free.len).sum::<u64>() > most {
             self.free.remove(0).remove()?;
         }
@@ -139,8 +142,16 @@ impl Files {
         Ok(())
     }
 
+    /// As much as the log needs again before it is purged the next time. A purge leaves half of it, and it
+    /// passes its bound by some segments. These are kept, too, unless the volume has a better use for them.
+    fn free_bytes_max(&self) -> u64 {
+        let held = self.live.read().bytes();
+        let beyond = (BEYOND_SEGMENTS * self.size.max_bytes).min(held).min(self.room.disk_free_bytes() / 16);
+        (held + beyond).max(2 * self.size.min_bytes)
+    }
+
     /// What the next batches need, while nobody waits for it.
-    pub fn prepare(&mut self, written: u64) {
+    pub fn prepare(&mut self, written: u64, buffer: &mut Buffer) {
         if self.free.is_empty()
             && let Err(Failure::Fatal(error)) = self.make(0)
         {
@@ -149,7 +160,8 @@ impl Files {
         }
         let live = self.live.read();
         if let (Some(last), 1..=SHORT_BYTES) = (live.last(), written)
-            && let Err(error) = last.smooth(live.at())
+            && let Some((at, bytes)) = last.unwritten_ahead(live.at())
+            && let Err(error) = last.write(at, buffer.zeros(bytes), Cache::Bypass)
         {
             tracing::warn!(%error, path = %last.path().display(), "no zeros could be written");
         }

@@ -19,6 +19,7 @@ mod job;
 mod live;
 mod memory;
 mod options;
+mod pages;
 mod read;
 pub mod record;
 mod recover;
@@ -113,7 +114,8 @@ impl Log {
         });
         #[expect(clippy::disallowed_methods, reason = "the quota bounds the bytes of the jobs")]
         let (jobs, queue) = mpsc::unbounded_channel();
-        let mut writer = Writer::new(Arc::clone(&core), files, chain, queue, Arc::clone(runner));
+        let mut writer =
+            Writer::new(identity.node_id, Arc::clone(&core), files, chain, queue, Arc::clone(runner));
         if !identity.voted {
             // From the first batch on, a log without one has lost it.
             writer.begin()?;

@@ -31,7 +31,7 @@ impl Default for LogOptions {
         LogOptions {
             max_bytes: 1 << 40,
             segment: SegmentSize::of(512 << 20),
-            tail_bytes: 32 << 20,
+            tail_bytes: 16 << 20,
             batch_bytes: 16 << 20,
             batch_jobs: 1024,
             queue_bytes: 32 << 20,

@@ -15,7 +15,7 @@ use super::head::Head;
 use super::index::Index;
 use super::live::Live;
 use super::record::{self, damaged};
-use super::segment::{self, BLOCK, Segment};
+use super::segment::{self, Segment};
 use super::summary::{self, Summary};
 use super::types::ShardId;
 use crate::error::Error;
@@ -213,12 +213,9 @@ impl Scan {
         let last = self.segments.back().zip(self.ends.last()).map(|(segment, end)| (segment, *end));
         let dropped = self.dropped.iter().map(|segment| (segment, 0));
         for (segment, end) in last.into_iter().chain(dropped).chain(free.iter().map(|free| (free, 0))) {
-            let mut window = Window::new(segment);
-            for at in (end..segment.len).step_by(BLOCK as usize) {
-                if window.batch(at, self.chain.seed)?.is_some_and(|batch| batch.number > self.chain.number) {
-                    let what = format!("the batch at byte {end} is damaged, and that at byte {at} is not");
-                    return Err(Error::corrupt(segment.path().display().to_string(), what));
-                }
+            if let Some(at) = Window::new(segment).later_batch(end, self.chain)? {
+                let what = format!("the batch at byte {end} is damaged, and that at byte {at} is not");
+                return Err(Error::corrupt(segment.path().display().to_string(), what));
             }
         }
         Ok(())

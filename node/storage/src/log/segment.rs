@@ -29,9 +29,15 @@ const PREFIX: &str = "segment-";
 const NEW: &str = ".new";
 /// So many zeros are written at once: as long as they take, the next batch waits.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// Longer batches go through the page cache: the file system writes them in parallel, and whoever works off a
-/// backlog finds them there.
-const DIRECT_BYTES_MAX: usize = 64 << 10;
+
+/// Whether the page cache keeps what is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cache {
+    /// It costs a copy, and saves a reader the disk.
+    Keep,
+    /// Only a file system without direct writes keeps it.
+    Bypass,
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -112,25 +118,22 @@ impl Segment {
         file.write_all_at(&end, len)
     }
 
-    /// Writes zeros ahead of where the next batch goes, if the blocks there were never written. The first
+    /// The blocks ahead of the next batch that are to get zeros now, since they were never written. The first
     /// write of a block changes what the file system keeps of the file, too, which takes longer than a short
     /// batch.
-    pub fn smooth(&self, at: u64) -> io::Result<()> {
+    pub fn unwritten_ahead(&self, at: u64) -> Option<(u64, usize)> {
         let written = self.written.load(Ordering::Relaxed).max(at);
         if written >= self.len || written > at + AHEAD_BYTES / 4 {
-            return Ok(());
+            return None;
         }
-        let bytes = AHEAD_BYTES.min(self.len - written);
         let from = if planted(Bug::ZerosOverBatch) { written.saturating_sub(BLOCK) } else { written };
-        self.file.write_all_at(&vec![0; bytes as usize], from)?;
-        self.written.store(written + bytes, Ordering::Relaxed);
-        Ok(())
+        Some((from, AHEAD_BYTES.min(self.len - written) as usize))
     }
 
     /// Writes whole blocks; they are on disk when this returns.
-    pub fn write(&self, at: u64, blocks: &[u8]) -> io::Result<()> {
+    pub fn write(&self, at: u64, blocks: &[u8], cache: Cache) -> io::Result<()> {
         self.written.fetch_max(at + blocks.len() as u64, Ordering::Relaxed);
-        if let Some(direct) = self.direct.as_ref().filter(|_| blocks.len() <= DIRECT_BYTES_MAX) {
+        if let Some(direct) = self.direct.as_ref().filter(|_| cache == Cache::Bypass) {
             match direct.write_all_at(blocks, at) {
                 // Some file systems take the flag and no such write.
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput => {}
@@ -160,6 +163,23 @@ impl Segment {
         Ok(bytes)
     }
 
+    /// Reads whole blocks into aligned memory, past the page cache where the file system allows it.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn read_blocks(&self, at: u64, blocks: &mut [u8]) -> Result<(), Error> {
+        if self.direct.as_ref().is_some_and(|direct| direct.read_exact_at(blocks, at).is_ok()) {
+            return Ok(());
+        }
+        self.file.read_exact_at(blocks, at).map_err(|e| Error::io("reading", &self.path, &e))
+    }
+
+    /// The first block from that at `from` on which may have been written. The blocks between read as zeros.
+    pub fn next_written(&self, from: u64) -> Option<u64> {
+        let data = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(from)).unwrap_or(from);
+        Some(data.max(from) / BLOCK * BLOCK).filter(|at| *at < self.len)
+    }
+
     /// Forgets what the page cache has of it, so that the disk itself is read again.
     pub fn forget_cached(&self) {
         #[cfg(target_os = "linux")]
@@ -176,7 +196,7 @@ impl Segment {
         fs::remove_file(&self.path).map_err(|e| Error::io("removing", &self.path, &e))
     }
 
-    /// Whether short batches pass the page cache by.
+    /// Whether writes can bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.direct.is_some()
     }

@@ -17,7 +17,7 @@ use super::files::Files;
 use super::index::Place;
 use super::job::Job;
 use super::record;
-use super::segment::Segment;
+use super::segment::{Cache, Segment};
 use super::shared::{Core, Shard};
 use super::summary::{self, Part, Summary};
 use super::types::{LogId, ShardId};
@@ -28,8 +28,12 @@ use crate::map::Failure;
 
 /// How late writes and callbacks come when a simulation wants them late.
 const LATE: Duration = Duration::from_millis(30);
+/// Up to this length a batch bypasses the page cache on the leader, too: the copy would delay its receipt.
+const QUIET_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
+    /// The id of this node.
+    node: u64,
     core: Arc<Core>,
     files: Files,
     chain: Chain,
@@ -55,6 +59,7 @@ pub(crate) async fn run(mut writer: Writer) {
 
 impl Writer {
     pub fn new(
+        node: u64,
         core: Arc<Core>,
         files: Files,
         chain: Chain,
@@ -62,7 +67,7 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        Writer { core, files, chain, buffer, summary, sealed: false, queue, waiting, runner }
+        Writer { node, core, files, chain, buffer, summary, sealed: false, queue, waiting, runner }
     }
 
     /// Writes the first batch of a new log.
@@ -164,7 +169,7 @@ impl Writer {
             return Err(self.end(error));
         }
         self.write_summary();
-        self.files.prepare(bytes);
+        self.files.prepare(bytes, &mut self.buffer);
         Ok(())
     }
 
@@ -217,7 +222,7 @@ impl Writer {
             shards.iter().for_each(|shard| _ = work.touch(shard));
         }
         let (places, checksum) = self.buffer.fill(segment, self.chain, &work.heads(), &work.records);
-        self.files.write(self.buffer.bytes())?;
+        self.files.write(self.buffer.bytes(), self.cache(work))?;
         self.buffer.shrink();
         self.chain = Chain { number: self.chain.number + 1, prev: checksum, ..self.chain };
         self.core.room.patience.relieved(&self.files.dir);
@@ -238,6 +243,12 @@ impl Writer {
             self.release(&shards)?;
         }
         Ok(())
+    }
+
+    /// Consumers read a backlog from the leader, so only its own records are worth a copy in the page cache.
+    fn cache(&self, work: &Work) -> Cache {
+        let leads = work.records.iter().any(|(_, record)| record.id.node == self.node);
+        if leads && work.record_bytes() > QUIET_BYTES_MAX { Cache::Keep } else { Cache::Bypass }
     }
 
     /// The log goes on in another segment than this, in which it ended there.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::{RwLockUpgradableReadGuard, RwLockWriteGuard};
 use quorate_machine::limits::KEY_BYTES_MAX;
 use quorate_machine::store::{Read, Store, StoreError};
+use quorate_machine::{Applied, ApplyError, Versions};
 use quorate_simpoint::{buggify, touched};
 
 use super::State;
@@ -52,6 +53,16 @@ impl<'a> StateWriter<'a> {
         let disk = Disk::new(&state.core, &levels);
         let gaps = RefCell::new(std::mem::take(&mut *state.core.gaps.lock()));
         StateWriter { state, entry, mine: Overlay::default(), gaps, disk, levels }
+    }
+
+    /// Applies the commands of an entry. The machine is generic, and this is the one place where it is compiled
+    /// for a node's state.
+    ///
+    /// # Errors
+    /// Those of [`quorate_machine::apply_as`].
+    #[inline(never)]
+    pub fn apply(&mut self, versions: Versions, entry: &Bytes) -> Result<Applied, ApplyError> {
+        quorate_machine::apply_as(versions, self, entry)
     }
 
     /// Publishes the changes together with the entry's id, and with the membership if the entry set one.
