@@ -4,16 +4,16 @@ set -uo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 quorate=${QUORATE:-$bench/../target/release/quorate}
-rounds=12 seconds=300 rate=5000
+rounds=12 seconds=300 rate=300 size=16384
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
 
-usage() { echo "usage: bench/churn.sh [--rounds 12] [--seconds 300] [--rate 5000]"; }
+usage() { echo "usage: bench/churn.sh [--rounds 12] [--seconds 300] [--rate 300] [--size 16384]"; }
 
 while (($#)); do
     case $1 in
-    --rounds | --seconds | --rate)
+    --rounds | --seconds | --rate | --size)
         [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || { usage >&2; exit 2; }
         declare "${1#--}=$2"
         shift 2
@@ -54,7 +54,7 @@ for round in $(seq "$rounds"); do
     rm -rf "$scratch/round" && mkdir "$scratch/round"
     # These outlive their part of the log.
     seq -f "$round-%01000g" 100 | tee -a "$scratch/sent" | ask publish waiting --file - >/dev/null || exit 1
-    "$quorate" bench pipeline --producers 8 --consumers 8 --rate "$rate" --seconds "$seconds" -o json \
+    "$quorate" bench pipeline --producers 8 --consumers 8 --rate "$rate" --size "$size" --seconds "$seconds" -o json \
         --endpoint "$(quorate_endpoints)" >"$scratch/round/report" &
     load=$!
     while kill -0 "$load" 2>/dev/null; do

@@ -78,6 +78,7 @@ mod second_edge;
 mod sessions;
 mod shapes;
 mod shells;
+mod threads;
 mod tls;
 mod traces;
 mod upgrades;

@@ -67,6 +67,17 @@ async fn the_window_bounds_what_is_in_flight_and_what_waits_goes_out_in_batches(
 }
 
 #[tokio::test]
+async fn a_busy_sender_makes_long_batches_and_lets_them_leave_meanwhile() {
+    let fake = Fake::start().await;
+    let producer = fake.client(PATIENCE).raw_queue("q").producer().window(1000).open().await.unwrap();
+    tokio::task::yield_now().await;
+    let _pending = send_all(&producer, &numbered(1000)).await;
+    producer.flush().await.unwrap();
+    let batches = fake.state.lock().batches.clone();
+    assert!((100..1000).contains(&batches[0].1), "{batches:?}");
+}
+
+#[tokio::test]
 async fn a_cut_stream_loses_and_repeats_nothing() {
     let fake = Fake::start().await;
     let queue = fake.client(PATIENCE).raw_queue("q");

@@ -1,6 +1,7 @@
 //! What a crash tears does not count; anything else that is not whole is damage.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use proptest::prelude::*;
@@ -88,6 +89,18 @@ fn damage_on_disk_is_an_error_and_never_an_answer() {
     let end = nothing.len() - BLOCK as usize;
     nothing[..end].fill(0);
     assert!(matches!(log.with(&nothing), Err(Error::Amnesia { .. })));
+}
+
+/// The search for later batches skips what the file system has as never written.
+#[test]
+fn a_batch_behind_a_hole_in_the_file_is_found() {
+    let log = Written::new(&one_by_one(20, 500), true);
+    let sparse = fs::File::create(&log.file).unwrap();
+    for number in (0..10).chain([21, 64]) {
+        sparse.write_all_at(&log.bytes[block(number)], block(number).start as u64).unwrap();
+    }
+    let opened = Log::open(&member(log.tmp.path()), options(), &runner(true));
+    assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
 }
 
 /// Every byte of the last three batches.

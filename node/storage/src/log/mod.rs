@@ -35,6 +35,8 @@ mod writer;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
+mod reuse_tests;
+#[cfg(test)]
 mod room_tests;
 #[cfg(test)]
 mod summary_tests;

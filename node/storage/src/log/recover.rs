@@ -69,12 +69,13 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
         }
     }
     let torn = scan.end()?;
-    scan.check_end(&free)?;
+    // What lies before the run was released.
+    let released: Vec<_> = numbered.into_values().map(|(segment, _)| segment).collect();
+    scan.check_end(&free, &released)?;
     for (shard, shelf) in &mut scan.shards {
         check(*shard, shelf, &scan.segments, first)?;
     }
-    // What lies before the run was let go.
-    free.extend(numbered.into_values().map(|(segment, _)| segment));
+    free.extend(released);
     let Scan { mut segments, chain, shards, ends, dropped, .. } = scan;
     free.extend(dropped);
     let mut live = Live::begin(first);
@@ -205,14 +206,24 @@ impl Scan {
         Ok(Some(torn))
     }
 
+    /// Whether the last segment has its summary, which is written when the log goes on in another one.
+    fn was_continued(&self) -> Result<bool, Error> {
+        let Some(last) = self.segments.back() else { return Ok(false) };
+        Ok(summary::read(last, 0, self.chain.seed)?.is_some_and(|summary| summary.next == self.chain))
+    }
+
     /// Behind the end there must be nothing that was written later.
-    fn check_end(&self, free: &[Arc<Segment>]) -> Result<(), Error> {
+    fn check_end(&self, free: &[Arc<Segment>], released: &[Arc<Segment>]) -> Result<(), Error> {
         if planted(Bug::CutAtDamage) {
             return Ok(());
         }
         let last = self.segments.back().zip(self.ends.last()).map(|(segment, end)| (segment, *end));
-        let dropped = self.dropped.iter().map(|segment| (segment, 0));
-        for (segment, end) in last.into_iter().chain(dropped).chain(free.iter().map(|free| (free, 0))) {
+        let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
+        if self.dropped.is_none() && self.was_continued()? {
+            // If the disk lost the first write of the next segment, that one passes for an earlier one.
+            others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
+        }
+        for (segment, end) in last.into_iter().chain(others.into_iter().map(|other| (other, 0))) {
             if let Some(at) = Window::new(segment).later_batch(end, self.chain)? {
                 let what = format!("the batch at byte {end} is damaged, and that at byte {at} is not");
                 return Err(Error::corrupt(segment.path().display().to_string(), what));

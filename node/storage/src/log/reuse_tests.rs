@@ -1,0 +1,131 @@
+//! Segments that are used again and again.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use proptest::prelude::*;
+
+use super::segment::BLOCK;
+use super::*;
+use crate::testing::{Quick, id, member, record, runtime};
+
+const ALL: u64 = u64::MAX;
+const SEGMENT_BYTES: u64 = 128 << 10;
+
+/// Opens the log, and ends as a crash does once `work` is done.
+fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Error> {
+    runtime().block_on(async {
+        let segment = SegmentSize { min_bytes: SEGMENT_BYTES, max_bytes: SEGMENT_BYTES };
+        let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
+        let log = Log::open(&member(dir), LogOptions { segment, ..LogOptions::default() }, &runner)?;
+        Ok(work(&log.shard(0)?).await)
+    })
+}
+
+async fn append(log: &ShardLog, record: Record) {
+    let index = record.id.index;
+    log.append(vec![record], Box::new(|result| result.unwrap())).unwrap();
+    log.wait_durable(index).await.unwrap();
+}
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = segment::list(&dir.join("log")).unwrap().into_iter();
+    paths.map(|(_, path)| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+#[test]
+fn a_log_at_its_bound_keeps_its_files() {
+    let tmp = tempfile::tempdir().unwrap();
+    let names = life(tmp.path(), async |log| {
+        let mut names = Vec::new();
+        for index in 0..300 {
+            append(log, record(1, index, 20_000)).await;
+            if log.bytes() > 10 * SEGMENT_BYTES {
+                log.purge(log.index_leaving(4 * SEGMENT_BYTES).unwrap()).unwrap();
+            }
+            names.push(segment::list(&tmp.path().join("log")).unwrap());
+        }
+        names
+    })
+    .unwrap();
+    assert!(names.windows(2).all(|pair| pair[1].starts_with(&pair[0])), "one was removed");
+    assert!(names.iter().all(|names| names.len() <= 14));
+}
+
+/// With the first block of its former use, the last segment looks like one that was released.
+#[test]
+fn a_lost_write_at_the_beginning_of_a_segment_is_damage() {
+    let tmp = tempfile::tempdir().unwrap();
+    let first = ..BLOCK as usize;
+    let (path, stale) = life(tmp.path(), async |log| {
+        for index in 0..100 {
+            let before = files(tmp.path());
+            append(log, record(1, index, 20_000)).await;
+            let is_reused = |(path, old): &(PathBuf, Vec<u8>)| {
+                old[0] != 0 && fs::read(path).is_ok_and(|new| new[first] != old[first])
+            };
+            if let Some(reused) = before.into_iter().find(is_reused) {
+                append(log, record(1, index + 1, 100)).await;
+                return reused;
+            }
+            if index == 20 {
+                log.purge(id(1, 15)).unwrap();
+            }
+        }
+        panic!("no segment is used again");
+    })
+    .unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[first].copy_from_slice(&stale[first]);
+    fs::write(&path, bytes).unwrap();
+    let found = life(tmp.path(), async |log| log.last());
+    assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
+}
+
+/// Spoils a byte of the only payload that consists of this one.
+fn tear(dir: &Path, of: u8) {
+    for (path, mut bytes) in files(dir) {
+        if let Some(at) = bytes.chunks(64).position(|chunk| chunk == [of; 64]) {
+            bytes[at * 64] = 0;
+            return fs::write(path, bytes).unwrap();
+        }
+    }
+    panic!("no payload of {of}");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// Each life appends records, its own or those of another leader. It may purge, and may tear its last one.
+    #[test]
+    fn crash_after_crash_costs_only_the_torn_batches(
+        lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),
+    ) {
+        let (tmp, mut kept, mut next, mut mark) = (tempfile::tempdir().unwrap(), Vec::<Record>::new(), 0, 0);
+        for ((sizes, node, (purges, tears)), term) in lives.into_iter().zip(1..) {
+            life(tmp.path(), async |log| {
+                if let (true, Some(last)) = (purges, kept.last()) {
+                    log.purge(last.id).unwrap();
+                    log.save_vote(Vote { term, node, committed: true }).await.unwrap();
+                    kept.clear();
+                }
+                for bytes in sizes {
+                    mark += 1;
+                    let id = LogId { term, node, index: next };
+                    kept.push(Record { id, kind: Kind::Commands, payload: vec![mark; bytes].into() });
+                    append(log, kept[kept.len() - 1].clone()).await;
+                    next += 1;
+                }
+            })
+            .unwrap();
+            if tears {
+                tear(tmp.path(), mark);
+                kept.pop();
+                next -= 1;
+            }
+            let found = life(tmp.path(), async |log| log.read(log.first(), ALL, ALL).unwrap()).unwrap();
+            prop_assert!(found == kept, "{} of {} records in term {term}", found.len(), kept.len());
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! `serve --threads`.
+
+use std::fs;
+
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
+
+use crate::harness::{Cluster, Node, s, until};
+
+fn workers(node: &Node) -> usize {
+    let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("its threads");
+    let names = threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+    names.filter(|name| name.starts_with("tokio")).count()
+}
+
+#[test]
+fn nodes_of_one_thread_serve_and_replace_their_leader() {
+    let mut cluster = Cluster::start(3, &["--threads", "1"]);
+    assert_eq!(workers(&cluster.nodes()[0]), 0, "the main thread does the work");
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["publish", "q", "before"]).ok();
+    let leader = cluster.leader();
+    assert_eq!(cluster.node(leader).stop(), 0);
+    cluster.quorate(&["publish", "q", "after"]).ok();
+    assert_eq!(cluster.stat("q", "length"), 2);
+
+    cluster.set_flags(&["--threads", "1025"]);
+    assert!(cluster.node(leader).start_in_vain().stderr.contains("0 to 1024"));
+    cluster.set_flags(&["--threads", "5"]);
+    cluster.restart(leader);
+    cluster.converge();
+    assert_eq!(workers(&cluster.nodes()[leader]), 5);
+}
+
+/// A pipe in the place of a file is a disk that does not answer.
+#[test]
+fn a_node_whose_only_thread_hangs_in_a_read_ends_at_sigterm() {
+    let mut cluster = Cluster::start(1, &["--threads", "1"]);
+    let node = cluster.node(0);
+    node.kill();
+    let file = node.data_dir.join("identity.a");
+    fs::remove_file(&file).expect("its identity");
+    mkfifoat(CWD, &file, Mode::RWXU).expect("a pipe");
+    node.start();
+    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let _silent = until("the node's read", s(30), || open(&file, flags, Mode::empty()).ok());
+    assert_eq!(node.stop(), 6);
+}
