@@ -110,8 +110,8 @@ pub struct Args {
     /// and deleting need it [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
-    /// Threads for clients and consensus, up to 1024; 0: one for each core. With 1 a quiet node needs less CPU,
-    /// and a busy one is limited to a core [default: 0]
+    /// Threads for clients and consensus, up to 1024; 0: one for each core. With 1 a quiet node needs less
+    /// CPU, but a slow read of the disk delays everything [default: 0]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
     /// The leader speaks to its followers this often [default: 100ms]

@@ -211,7 +211,7 @@ impl<'a> Window<'a> {
             let Some(header) = self.get(next, HEADER_BYTES)?.filter(|_| next < end) else { return Ok(None) };
             sum = XxHash3_64::oneshot_with_seed(sum, header);
             let Some(header) = record::peek(header) else { return Ok(None) };
-            let bytes = HEADER_BYTES as u32 + header.len;
+            let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else { return Ok(None) };
             let (segment, checksum) = (u32_at(8), header.checksum);
             records.push((header, Place { segment, at: next as u32, bytes, checksum }));
             next += u64::from(bytes);

@@ -82,6 +82,7 @@ impl Files {
             self.make(bytes)?;
         }
         let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
+        end_former_use(&self.free[next])?;
         let next = self.free.swap_remove(next);
         {
             let mut live = self.live.write();
@@ -203,6 +204,15 @@ impl Files {
         let free: u64 = self.free.iter().skip(1).map(|free| free.len).sum();
         self.room.note(live.bytes(), rest + free);
     }
+}
+
+/// Erases the first batch of a segment that is used again. If the next write is torn or lost, the segment
+/// would otherwise pass for the earlier one that it was.
+fn end_former_use(segment: &Segment) -> Result<(), Failure> {
+    if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] {
+        return Ok(());
+    }
+    segment.erase(0).map_err(|e| failure(segment, &e))
 }
 
 fn failure(segment: &Segment, error: &std::io::Error) -> Failure {

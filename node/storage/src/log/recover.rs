@@ -209,7 +209,8 @@ impl Scan {
     /// Whether the last segment has its summary, which is written when the log goes on in another one.
     fn was_continued(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else { return Ok(false) };
-        Ok(summary::read(last, 0, self.chain.seed)?.is_some_and(|summary| summary.next == self.chain))
+        Ok(summary::read(last, 0, self.chain.seed)?
+            .is_some_and(|summary| summary.next.number >= self.chain.number))
     }
 
     /// Behind the end there must be nothing that was written later.
@@ -220,7 +221,7 @@ impl Scan {
         let last = self.segments.back().zip(self.ends.last()).map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
         if self.dropped.is_none() && self.was_continued()? {
-            // If the disk lost the first write of the next segment, that one passes for an earlier one.
+            // If the disk lost the first writes of the next segment, that one passes for an earlier one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last.into_iter().chain(others.into_iter().map(|other| (other, 0))) {

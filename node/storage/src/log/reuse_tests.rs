@@ -83,6 +83,19 @@ fn a_lost_write_at_the_beginning_of_a_segment_is_damage() {
     assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
 }
 
+#[test]
+fn a_segment_loses_its_first_batch_before_it_is_used_again() {
+    let tmp = tempfile::tempdir().unwrap();
+    let used = Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES).unwrap());
+    used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
+    let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
+    let (dir, size) = (tmp.path().to_owned(), SegmentSize::of(0));
+    let room = Arc::new(LogRoom::new(dir.clone(), ALL, &runner));
+    let mut files = Files { dir, live: Arc::default(), room, free: vec![used], named: 1, size, torn: None };
+    assert!(files.place(BLOCK, 0, true).is_ok());
+    assert_eq!(fs::read(tmp.path().join("segment-1")).unwrap()[..64], [0; 64]);
+}
+
 /// Spoils a byte of the only payload that consists of this one.
 fn tear(dir: &Path, of: u8) {
     for (path, mut bytes) in files(dir) {
