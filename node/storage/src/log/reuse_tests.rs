@@ -110,7 +110,7 @@ fn tear(dir: &Path, of: u8) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Each life appends records, its own or those of another leader. It may purge, and may tear its last one.
+    /// Each life appends records, its own or another leader's. It may purge, and may tear its last one.
     #[test]
     fn crash_after_crash_costs_only_the_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),

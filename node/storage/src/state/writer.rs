@@ -55,8 +55,8 @@ impl<'a> StateWriter<'a> {
         StateWriter { state, entry, mine: Overlay::default(), gaps, disk, levels }
     }
 
-    /// Applies the commands of an entry. The machine is generic, and this is the one place where it is compiled
-    /// for a node's state.
+    /// Applies the commands of an entry. The machine is generic, and this is the one place where it is
+    /// compiled for a node's state.
     ///
     /// # Errors
     /// Those of [`quorate_machine::apply_as`].
