@@ -47,6 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         keep_encoded(&mut descriptors, message, field);
     }
     std::fs::write(out.join("parts.rs"), parts(&descriptors))?;
+    std::fs::write(out.join("unary.rs"), unary(&public))?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::Counting")
         .bytes(".") // bodies are slices of the receive buffer
@@ -67,10 +68,30 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
         }
     }
     let line = |(name, most): (String, &str)| {
-        let path = name.trim_start_matches(".quorate.").replace('.', "::");
-        format!("impl Parts for crate::{path} {{ const MAX: usize = {most}; }}\n")
+        format!("impl Parts for {} {{ const MAX: usize = {most}; }}\n", in_rust(&name))
     };
     most.into_iter().map(line).collect()
+}
+
+/// The method and the answer of each request. Two methods with one type of request do not compile.
+fn unary(descriptors: &FileDescriptorSet) -> String {
+    let mut code = String::new();
+    for file in &descriptors.file {
+        for service in &file.service {
+            for method in service.method.iter().filter(|m| !m.client_streaming() && !m.server_streaming()) {
+                let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                let (request, answer) = (in_rust(method.input_type()), in_rust(method.output_type()));
+                code += &format!(
+                    "impl Unary for {request} {{ const PATH: &str = {path:?}; type Answer = {answer}; }}\n"
+                );
+            }
+        }
+    }
+    code
+}
+
+fn in_rust(message: &str) -> String {
+    message.replacen(".quorate", "crate", 1).replace('.', "::")
 }
 
 /// A message and bytes are the same on the wire: a length and so many bytes.

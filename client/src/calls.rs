@@ -1,17 +1,22 @@
 //! Calls with one answer: where they go, of which namespace they are, and how long they may take.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::uri::PathAndQuery;
+use prost::Message;
+use quorate_proto::unary::{Encoded, Unary};
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::client::Grpc;
+use tonic::{Request, Status};
 
-use crate::connect::Channel;
+use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 use crate::router::{Failed, Router};
 
-/// See the module. Each call is given its request and the generated method that sends it.
+/// See the module. The type of a request says which method it is for.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) router: Arc<Router>,
@@ -32,72 +37,62 @@ impl Caller {
 
     /// Has the leader change something. If an attempt may have done so and has no answer, the outcome is
     /// unknown.
-    pub(crate) async fn change<Q: Clone, R, F>(
-        &self,
-        request: Q,
-        method: impl Fn(Channel, Q) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        self.at_leader(self.deadline(), request, method).await.map_err(Failed::of_change)
+    pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+        let answer = self.at_leader(self.deadline(), Call::of(&request)).await.map_err(Failed::of_change)?;
+        decode(answer).map_err(Error::unknown)
     }
 
     /// Asks the leader something.
-    pub(crate) async fn read<Q: Clone, R, F>(
-        &self,
-        request: Q,
-        method: impl Fn(Channel, Q) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        self.read_by(self.deadline(), request, method).await
+    pub(crate) async fn read<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+        self.read_by(self.deadline(), request).await
     }
 
     /// Asks the leader something that has to be answered by a time of its own.
-    pub(crate) async fn read_by<Q: Clone, R, F>(
-        &self,
-        deadline: Instant,
-        request: Q,
-        method: impl Fn(Channel, Q) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        self.at_leader(deadline, request, method).await.map_err(|failed| failed.error)
+    pub(crate) async fn read_by<Q: Unary>(&self, deadline: Instant, request: Q) -> Result<Q::Answer, Error> {
+        decode(self.at_leader(deadline, Call::of(&request)).await.map_err(|failed| failed.error)?)
     }
 
     /// Asks what any node may answer.
-    pub(crate) async fn read_anywhere<Q: Clone, R, F>(
-        &self,
-        request: Q,
-        method: impl Fn(Channel, Q) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let attempt = |channel| {
-            let answer = method(channel, request.clone());
-            async move { Ok(answer.await?.into_inner()) }
-        };
-        Box::pin(self.router.call_any(None, self.deadline(), attempt)).await
+    pub(crate) async fn read_anywhere<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+        decode(self.at_any(None, Call::of(&request)).await?)
     }
 
-    async fn at_leader<Q: Clone, R, F>(
-        &self,
-        deadline: Instant,
-        request: Q,
-        method: impl Fn(Channel, Q) -> F,
-    ) -> Result<R, Failed>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let attempt = |channel| {
-            let answer = method(channel, request.clone());
-            async move { Ok(answer.await?.into_inner()) }
-        };
-        // A call is long; on the heap it does not make every future that awaits one as long.
-        Ok(Box::pin(self.router.call(deadline, attempt)).await?.value)
+    /// Asks one node, and no other.
+    pub(crate) async fn read_at<Q: Unary>(&self, node: Address, request: Q) -> Result<Q::Answer, Error> {
+        decode(self.at_any(Some(node), Call::of(&request)).await?)
     }
+
+    // Boxed here and below: a call is compiled once, and does not make every future that awaits one long.
+    fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
+        Box::pin(async move { Ok(self.router.call(deadline, |channel| call.send(channel)).await?.value) })
+    }
+
+    fn at_any(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(
+            async move { self.router.call_any(only, self.deadline(), |channel| call.send(channel)).await },
+        )
+    }
+}
+
+/// A request that is encoded once for all attempts.
+struct Call {
+    path: &'static str,
+    request: Bytes,
+}
+
+impl Call {
+    fn of<Q: Unary>(request: &Q) -> Call {
+        Call { path: Q::PATH, request: request.encode_to_vec().into() }
+    }
+
+    async fn send(&self, channel: Channel) -> Result<Bytes, Status> {
+        let mut grpc = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        grpc.ready().await.map_err(|error| Status::unknown(format!("the channel is not ready: {error}")))?;
+        let (request, path) = (Request::new(self.request.clone()), PathAndQuery::from_static(self.path));
+        Ok(grpc.unary(request, path, Encoded).await?.into_inner())
+    }
+}
+
+fn decode<A: Message + Default>(answer: Bytes) -> Result<A, Error> {
+    A::decode(answer).map_err(|error| Error::Protocol(error.to_string()))
 }

@@ -6,7 +6,7 @@ use quorate_proto::v1::cluster_client::ClusterClient;
 use crate::answers::{Act, Diagnosis, Member, Members, ReplicaStatus, Survivor, Versions};
 use crate::backup::Backup;
 use crate::calls::Caller;
-use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
+use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
 /// The cluster and its members. Any node answers questions; the leader changes members.
@@ -35,8 +35,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
     pub async fn members(&self) -> Result<Members, Error> {
-        let members = |channel, request| async move { grpc(channel).members(request).await };
-        let seen = self.calls.read_anywhere(v1::MembersRequest {}, members).await?;
+        let seen = self.calls.read_anywhere(v1::MembersRequest {}).await?;
         Ok(Members::from_wire(seen))
     }
 
@@ -45,8 +44,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
     pub async fn status(&self) -> Result<Vec<ReplicaStatus>, Error> {
-        let status = |channel, request| async move { grpc(channel).status(request).await };
-        let seen = self.calls.read_anywhere(v1::StatusRequest {}, status).await?;
+        let seen = self.calls.read_anywhere(v1::StatusRequest {}).await?;
         Ok(seen.replicas.into_iter().map(ReplicaStatus::from_wire).collect())
     }
 
@@ -64,11 +62,10 @@ impl Cluster {
             name: to.unwrap_or_default().to_owned(),
             instead_of: leader.map(|leader| leader.name).unwrap_or_default(),
         };
-        let transfer = |channel, request| async move { grpc(channel).transfer_leader(request).await };
         // If it names who is to go, it does nothing more when it is asked again.
         let done = match request.instead_of.is_empty() {
-            true => self.calls.change(request, transfer).await?,
-            false => self.calls.read(request, transfer).await?,
+            true => self.calls.change(request).await?,
+            false => self.calls.read(request).await?,
         };
         Ok(done.name)
     }
@@ -94,8 +91,7 @@ impl Cluster {
 
     async fn set_drained(&self, name: &str, drained: bool) -> Result<(), Error> {
         let request = v1::DrainRequest { name: name.to_owned(), drained };
-        let drain = |channel, request| async move { grpc(channel).drain(request).await };
-        self.calls.read_anywhere(request, drain).await.map(drop)
+        self.calls.read_anywhere(request).await.map(drop)
     }
 
     /// Removes the member of this name for good: its data is of no use any more, and its id never used again.
@@ -107,8 +103,7 @@ impl Cluster {
     /// of this call may have removed it.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
         let request = v1::RemoveMemberRequest { name: name.to_owned() };
-        let remove = |channel, request| async move { grpc(channel).remove_member(request).await };
-        self.calls.change(request, remove).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Who of the members answers, and how long the log of each is: for [`recover`](Self::recover).
@@ -116,8 +111,7 @@ impl Cluster {
     /// # Errors
     /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint answers within the client's timeout.
     pub async fn survivors(&self) -> Result<Vec<Survivor>, Error> {
-        let recover = |channel, request| async move { grpc(channel).recover(request).await };
-        let seen = self.calls.read_anywhere(v1::RecoverRequest::default(), recover).await?;
+        let seen = self.calls.read_anywhere(v1::RecoverRequest::default()).await?;
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
     }
 
@@ -131,8 +125,7 @@ impl Cluster {
     /// another one has a longer log; [`Error::NoLeader`] if no endpoint answers within the client's timeout.
     pub async fn recover(&self, name: &str) -> Result<(), Error> {
         let request = v1::RecoverRequest { name: name.to_owned() };
-        let recover = |channel, request| async move { grpc(channel).recover(request).await };
-        self.calls.read_anywhere(request, recover).await.map(drop)
+        self.calls.read_anywhere(request).await.map(drop)
     }
 
     /// Begins a backup of everything that was acknowledged before the call. It is sent no faster than
@@ -142,8 +135,11 @@ impl Cluster {
     /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while two others are under way.
     pub async fn backup(&self, bytes_per_second: Option<u64>) -> Result<Backup, Error> {
         let request = v1::BackupRequest { bytes_per_second: bytes_per_second.unwrap_or(0) };
-        let backup = |channel, request| async move { grpc(channel).backup(request).await };
-        Ok(Backup::new(self.calls.read(request, backup).await?, self.calls.timeout))
+        let begin = |channel| async move {
+            ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).backup(request).await
+        };
+        let led = Box::pin(self.calls.router.call(self.calls.deadline(), begin)).await;
+        Ok(Backup::new(led.map_err(|failed| failed.error)?.value.into_inner(), self.calls.timeout))
     }
 
     /// Has a member give the free pages of its state back to the file system. It lets others lead meanwhile.
@@ -154,9 +150,8 @@ impl Cluster {
     /// or is busy with other such work; [`Error::NoLeader`] if no endpoint answers.
     pub async fn compact(&self, name: &str) -> Result<u64, Error> {
         let request = v1::CompactRequest { name: name.to_owned(), id: self.calls.router.random().next_u64() };
-        let compact = |channel, request| async move { grpc(channel).compact(request).await };
         loop {
-            let answer = self.calls.read_anywhere(request.clone(), compact).await?;
+            let answer = self.calls.read_anywhere(request.clone()).await?;
             if answer.done {
                 return Ok(answer.freed_bytes);
             }
@@ -171,9 +166,8 @@ impl Cluster {
     pub async fn scrub(&self, name: &str, bytes_per_second: Option<u64>) -> Result<u64, Error> {
         let (id, bytes_per_second) = (self.calls.router.random().next_u64(), bytes_per_second.unwrap_or(0));
         let request = v1::ScrubRequest { name: name.to_owned(), id, bytes_per_second };
-        let scrub = |channel, request| async move { grpc(channel).scrub(request).await };
         loop {
-            let answer = self.calls.read_anywhere(request.clone(), scrub).await?;
+            let answer = self.calls.read_anywhere(request.clone()).await?;
             if answer.done {
                 return Ok(answer.checked_bytes);
             }
@@ -188,10 +182,8 @@ impl Cluster {
     pub async fn diagnose(&self, member: &Member) -> Result<Diagnosis, Error> {
         let elsewhere = || Error::Protocol(format!("{} is not at {:?}", member.name, member.client_addr));
         let only = Address::parse(&member.client_addr).map_err(|_| elsewhere())?;
-        let diagnose = |channel| async move { grpc(channel).diagnose(v1::DiagnoseRequest {}).await };
-        let answer =
-            Box::pin(self.calls.router.call_any(Some(only), self.calls.deadline(), diagnose)).await?;
-        let v1::DiagnoseResponse { name, program, settings, log, metrics } = answer.into_inner();
+        let answer = self.calls.read_at(only, v1::DiagnoseRequest {}).await?;
+        let v1::DiagnoseResponse { name, program, settings, log, metrics } = answer;
         if name == member.name { Ok(Diagnosis { program, settings, log, metrics }) } else { Err(elsewhere()) }
     }
 
@@ -205,8 +197,7 @@ impl Cluster {
         loop {
             let user = user.unwrap_or_default().to_owned();
             let request = v1::AuditRequest { since_ms, user, from, limit: 0 };
-            let audit = |channel, request| async move { grpc(channel).audit(request).await };
-            let page = self.calls.read(request, audit).await?;
+            let page = self.calls.read(request).await?;
             found.extend(page.acts.into_iter().map(Act::from_wire));
             from = page.next;
             if from == 0 {
@@ -221,8 +212,7 @@ impl Cluster {
     /// # Errors
     /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
     pub async fn version(&self) -> Result<Versions, Error> {
-        let version = |channel, request| async move { grpc(channel).version(request).await };
-        let seen = self.calls.read_anywhere(v1::VersionRequest {}, version).await?;
+        let seen = self.calls.read_anywhere(v1::VersionRequest {}).await?;
         Ok(Versions::from_wire(seen))
     }
 
@@ -235,11 +225,6 @@ impl Cluster {
     /// [`Error::Unknown`]: it is harmless to ask again.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
         let request = v1::RaiseVersionRequest { to: to.unwrap_or(0) };
-        let raise = |channel, request| async move { grpc(channel).raise_version(request).await };
-        Ok(self.calls.change(request, raise).await?.active)
+        Ok(self.calls.change(request).await?.active)
     }
-}
-
-fn grpc(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }

@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::v1;
-use quorate_proto::v1::kv_client::KvClient;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::calls::Caller;
-use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
 /// Longest that one question waits at the server, less than a node that hangs is given; longer waits ask
@@ -116,8 +114,7 @@ impl Kv {
     pub async fn get_all(&self, keys: &[&str]) -> Result<Snapshot, Error> {
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
         let request = v1::GetKvRequest { namespace: self.calls.namespace(), keys };
-        let get = |channel, request| async move { grpc(channel).get(request).await };
-        let response = self.calls.read(request, get).await?;
+        let response = self.calls.read(request).await?;
         let entries = response.entries.into_iter().map(entry).collect();
         Ok(Snapshot { entries, applied_index: response.applied_index })
     }
@@ -134,8 +131,7 @@ impl Kv {
             after: after.to_owned(),
             limit: 0,
         };
-        let list = |channel, request| async move { grpc(channel).list(request).await };
-        let response = self.calls.read(request, list).await?;
+        let response = self.calls.read(request).await?;
         Ok((response.entries.into_iter().map(entry).collect(), response.more))
     }
 
@@ -186,20 +182,13 @@ impl Kv {
                 version,
                 wait_ms,
             };
-            let wait = |channel, request| async move { grpc(channel).r#await(request).await };
             let deadline = self.calls.deadline() + left.min(WAIT_MAX);
-            let found = self.calls.read_by(deadline, request, wait).await?.entry.map(entry);
+            let found = self.calls.read_by(deadline, request).await?.entry.map(entry);
             if found.as_ref().map_or(0, |found| found.version) != version || Instant::now() >= end {
                 return Ok(found);
             }
         }
     }
-}
-
-fn grpc(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 fn entry(entry: v1::KvEntry) -> KvEntry {

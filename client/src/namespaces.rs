@@ -1,10 +1,8 @@
 //! Namespaces, and what each may have.
 
 use quorate_proto::v1;
-use quorate_proto::v1::namespaces_client::NamespacesClient;
 
 use crate::calls::Caller;
-use crate::connect::Channel;
 use crate::error::Error;
 
 /// What a namespace may have. 0 of something: as much as there may be in any.
@@ -95,8 +93,7 @@ impl Namespaces {
     /// [`Error::Unknown`].
     pub async fn create(&self, name: &str, quotas: Quotas) -> Result<(), Error> {
         let request = v1::CreateNamespaceRequest { name: name.to_owned(), quotas: Some(to_wire(quotas)) };
-        let create = |channel, request| async move { grpc(channel).create(request).await };
-        self.calls.change(request, create).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Replaces the quotas of a namespace, if its revision is still this one; `None`: whatever it is. Returns
@@ -108,8 +105,7 @@ impl Namespaces {
     pub async fn update(&self, name: &str, quotas: Quotas, revision: Option<u64>) -> Result<u64, Error> {
         let (name, revision) = (name.to_owned(), revision.unwrap_or(0));
         let request = v1::UpdateNamespaceRequest { name, quotas: Some(to_wire(quotas)), revision };
-        let update = |channel, request| async move { grpc(channel).update(request).await };
-        Ok(self.calls.change(request, update).await?.revision)
+        Ok(self.calls.change(request).await?.revision)
     }
 
     /// Deletes a namespace that has no queues and no keys. `default` stays.
@@ -119,8 +115,7 @@ impl Namespaces {
     /// [`Error::Unknown`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteNamespaceRequest { name: name.to_owned() };
-        let delete = |channel, request| async move { grpc(channel).delete(request).await };
-        self.calls.change(request, delete).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// The namespaces by name in which this client's user may do something.
@@ -131,8 +126,7 @@ impl Namespaces {
         let mut found: Vec<Namespace> = Vec::new();
         loop {
             let after = found.last().map(|one| one.name.clone()).unwrap_or_default();
-            let list = |channel, request| async move { grpc(channel).list(request).await };
-            let page = self.calls.read(v1::ListNamespacesRequest { after, limit: 0 }, list).await?;
+            let page = self.calls.read(v1::ListNamespacesRequest { after, limit: 0 }).await?;
             found.extend(page.namespaces.into_iter().map(namespace_in));
             if !page.more {
                 return Ok(found);
@@ -145,14 +139,9 @@ impl Namespaces {
     /// # Errors
     /// Reasons `UNKNOWN_NAMESPACE`, `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<Namespace, Error> {
-        let show = |channel, request| async move { grpc(channel).show(request).await };
-        let shown = self.calls.read(v1::ShowNamespaceRequest { name: name.to_owned() }, show).await?;
+        let shown = self.calls.read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
         Ok(namespace_in(shown.namespace.unwrap_or_default()))
     }
-}
-
-fn grpc(channel: Channel) -> NamespacesClient<Channel> {
-    NamespacesClient::new(channel)
 }
 
 fn to_wire(quotas: Quotas) -> v1::Quotas {

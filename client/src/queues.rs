@@ -3,15 +3,12 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_proto::v1;
-use quorate_proto::v1::producer_client::ProducerClient;
-use quorate_proto::v1::queues_client::QueuesClient;
 use quorate_terms::limits::PAGE_MAX;
 
 use crate::answers::{
     CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueInfo, QueueStat,
 };
 use crate::calls::Caller;
-use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
@@ -121,8 +118,7 @@ impl Queues {
             default_subscription: Some(default_subscription.to_wire()?),
             settings: Some(settings.to_wire()?),
         };
-        let create = |channel, request| async move { grpc(channel).create(request).await };
-        CreatedQueue::from_wire(self.calls.change(request, create).await?)
+        CreatedQueue::from_wire(self.calls.change(request).await?)
     }
 
     /// All queues, in the order of their names, with their figures.
@@ -135,8 +131,7 @@ impl Queues {
         loop {
             let after = queues.last().map(|queue| queue.name.clone()).unwrap_or_default();
             let request = v1::ListQueuesRequest { namespace: self.calls.namespace(), after, limit: 0 };
-            let list = |channel, request| async move { grpc(channel).list(request).await };
-            let page = self.calls.read_by(deadline, request, list).await?;
+            let page = self.calls.read_by(deadline, request).await?;
             let more = page.more && !page.queues.is_empty();
             let index = page.applied_index;
             queues.extend(page.queues.into_iter().map(|queue| QueueInfo::from_wire(queue, index)));
@@ -152,8 +147,7 @@ impl Queues {
     /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<QueueInfo, Error> {
         let request = v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
-        let show = |channel, request| async move { grpc(channel).show(request).await };
-        let shown = self.calls.read(request, show).await?;
+        let shown = self.calls.read(request).await?;
         QueueInfo::expected(shown.queue, shown.applied_index)
     }
 
@@ -164,8 +158,7 @@ impl Queues {
     /// the queue is gone and an attempt of this call may have deleted it.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
-        let delete = |channel, request| async move { grpc(channel).delete(request).await };
-        self.calls.change(request, delete).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Replaces a queue's own settings, all of them, if `revision` is the one that [`Queues::show`] showed,
@@ -191,8 +184,7 @@ impl Queues {
             settings: Some(settings.to_wire()?),
             revision,
         };
-        let update = |channel, request| async move { grpc(channel).update(request).await };
-        Ok(self.calls.change(request, update).await?.revision)
+        Ok(self.calls.change(request).await?.revision)
     }
 
     /// In every subscription, whatever no consumer holds is done.
@@ -201,8 +193,7 @@ impl Queues {
     /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn purge(&self, name: &str) -> Result<(), Error> {
         let request = v1::PurgeQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
-        let purge = |channel, request| async move { grpc(channel).purge(request).await };
-        self.calls.change(request, purge).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Takes a message that is not due yet out of a queue.
@@ -238,8 +229,7 @@ impl Queues {
             deliver_at_ms,
             id,
         };
-        let reschedule = |channel, request| async move { grpc(channel).reschedule(request).await };
-        self.calls.change(request, reschedule).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Looks at messages without leasing them, in the order of their positions.
@@ -255,8 +245,7 @@ impl Queues {
             count: what.count,
             state: what.state.map_or(0, MessageState::to_wire),
         };
-        let peek = |channel, request| async move { grpc(channel).peek(request).await };
-        Ok(Peeked::from_wire(self.calls.read(request, peek).await?))
+        Ok(Peeked::from_wire(self.calls.read(request).await?))
     }
 
     /// A page of the parked messages that match a selector, from a position on: 0 for the first page, then
@@ -304,8 +293,7 @@ impl Queues {
         loop {
             let (namespace, queue) = (self.calls.namespace(), queue.to_owned());
             let request = v1::TraceRequest { namespace, queue, position, from };
-            let trace = |channel, request| async move { grpc(channel).trace(request).await };
-            let page = self.calls.read_by(deadline, request, trace).await?;
+            let page = self.calls.read_by(deadline, request).await?;
             events.extend(page.events.into_iter().map(MessageEvent::from_wire));
             if page.next <= from {
                 return Ok(events);
@@ -330,8 +318,7 @@ impl Queues {
         loop {
             let after = sessions.last().map(|session| session.name.clone()).unwrap_or_default();
             let request = v1::ListProducersRequest { namespace: self.calls.namespace(), after, limit: 0 };
-            let list = |channel, request| async move { ProducerClient::new(channel).list(request).await };
-            let page = self.calls.read_by(deadline, request, list).await?;
+            let page = self.calls.read_by(deadline, request).await?;
             let more = page.more && !page.sessions.is_empty();
             sessions.extend(page.sessions.into_iter().map(ProducerSession::from_wire));
             if !more {
@@ -350,11 +337,6 @@ impl Queues {
             queue: queue.to_owned(),
             subscription: subscription.to_owned(),
         };
-        let stat = |channel, request| async move { grpc(channel).stat(request).await };
-        Ok(QueueStat::from_wire(self.calls.read(request, stat).await?))
+        Ok(QueueStat::from_wire(self.calls.read(request).await?))
     }
-}
-
-fn grpc(channel: Channel) -> QueuesClient<Channel> {
-    QueuesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }

@@ -4,11 +4,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_proto::v1;
-use quorate_proto::v1::schedules_client::SchedulesClient;
 
 use crate::calls::Caller;
 use crate::codec::Codec;
-use crate::connect::{Channel, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 use crate::message::{Message, decode};
 use crate::queue::Queue;
@@ -121,8 +119,7 @@ impl Schedules {
             ..v1::Schedule::default()
         };
         let request = v1::PutScheduleRequest { namespace: self.calls.namespace(), schedule: Some(schedule) };
-        let put = |channel, request| async move { grpc(channel).put(request).await };
-        schedule_in(self.calls.change(request, put).await?.schedule.unwrap_or_default())
+        schedule_in(self.calls.change(request).await?.schedule.unwrap_or_default())
     }
 
     /// Deletes a schedule; one that is not there needs no deletion. What it has published stays.
@@ -131,8 +128,7 @@ impl Schedules {
     /// Reasons `INVALID`, `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`]: do it again.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteScheduleRequest { namespace: self.calls.namespace(), name: name.to_owned() };
-        let delete = |channel, request| async move { grpc(channel).delete(request).await };
-        self.calls.change(request, delete).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// The schedules by name, those for whose queue this client's user has a permission.
@@ -142,9 +138,8 @@ impl Schedules {
     pub async fn list(&self) -> Result<Vec<Schedule>, Error> {
         let (mut found, mut after) = (Vec::new(), String::new());
         loop {
-            let list = |channel, request| async move { grpc(channel).list(request).await };
             let request = v1::ListSchedulesRequest { namespace: self.calls.namespace(), after };
-            let page = self.calls.read(request, list).await?;
+            let page = self.calls.read(request).await?;
             after = page.schedules.last().map(|last| last.name.clone()).unwrap_or_default();
             for schedule in page.schedules {
                 found.push(schedule_in(schedule)?);
@@ -154,10 +149,6 @@ impl Schedules {
             }
         }
     }
-}
-
-fn grpc(channel: Channel) -> SchedulesClient<Channel> {
-    SchedulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 fn schedule_in(schedule: v1::Schedule) -> Result<Schedule, Error> {

@@ -1,11 +1,9 @@
 //! The subscriptions of a queue.
 
 use quorate_proto::v1;
-use quorate_proto::v1::subscriptions_client::SubscriptionsClient;
 
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
-use crate::connect::Channel;
 use crate::error::Error;
 use crate::select::{Selector, Start};
 use crate::settings::SubscriptionSettings;
@@ -54,8 +52,7 @@ impl Subscriptions {
             settings: Some(settings.to_wire()?),
             start: Some(start.to_wire()),
         };
-        let create = |channel, request| async move { grpc(channel).create(request).await };
-        Ok(CreatedSubscription::from_wire(self.calls.change(request, create).await?))
+        Ok(CreatedSubscription::from_wire(self.calls.change(request).await?))
     }
 
     /// All subscriptions of the queue, in the order of their names.
@@ -65,8 +62,7 @@ impl Subscriptions {
     pub async fn list(&self) -> Result<Vec<SubscriptionInfo>, Error> {
         let request =
             v1::ListSubscriptionsRequest { namespace: self.calls.namespace(), queue: self.queue.clone() };
-        let list = |channel, request| async move { grpc(channel).list(request).await };
-        let listed = self.calls.read(request, list).await?;
+        let listed = self.calls.read(request).await?;
         let index = listed.applied_index;
         Ok(listed.subscriptions.into_iter().map(|one| SubscriptionInfo::from_wire(one, index)).collect())
     }
@@ -90,8 +86,7 @@ impl Subscriptions {
             settings: Some(settings.to_wire()?),
             revision,
         };
-        let update = |channel, request| async move { grpc(channel).update(request).await };
-        Ok(self.calls.change(request, update).await?.revision)
+        Ok(self.calls.change(request).await?.revision)
     }
 
     /// Deletes a subscription and its progress.
@@ -105,8 +100,7 @@ impl Subscriptions {
             queue: self.queue.clone(),
             name: name.to_owned(),
         };
-        let delete = |channel, request| async move { grpc(channel).delete(request).await };
-        self.calls.change(request, delete).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Leases nothing more until [`Subscriptions::resume`]; leases go on.
@@ -132,8 +126,7 @@ impl Subscriptions {
             name: name.to_owned(),
             paused,
         };
-        let pause = |channel, request| async move { grpc(channel).pause(request).await };
-        self.calls.change(request, pause).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Moves a subscription: its leases are revoked, what comes before is done, and the rest is as if never
@@ -149,8 +142,7 @@ impl Subscriptions {
             name: name.to_owned(),
             to: Some(to.to_wire()),
         };
-        let seek = |channel, request| async move { grpc(channel).seek(request).await };
-        Ok(self.calls.change(request, seek).await?.position)
+        Ok(self.calls.change(request).await?.position)
     }
 
     /// Who takes messages, in the order in which they attached; an empty name means `default`. In order
@@ -164,8 +156,7 @@ impl Subscriptions {
             queue: self.queue.clone(),
             subscription: name.to_owned(),
         };
-        let consumers = |channel, request| async move { grpc(channel).consumers(request).await };
-        let listed = self.calls.read(request, consumers).await?;
+        let listed = self.calls.read(request).await?;
         Ok(listed.consumers.into_iter().map(ConsumerStat::from_wire).collect())
     }
 
@@ -180,8 +171,7 @@ impl Subscriptions {
             queue: self.queue.clone(),
             subscription: name.to_owned(),
         };
-        let explain = |channel, request| async move { grpc(channel).explain(request).await };
-        let explained = self.calls.read(request, explain).await?;
+        let explained = self.calls.read(request).await?;
         Ok(explained.obstacles.into_iter().map(Obstacle::from_wire).collect())
     }
 
@@ -217,11 +207,6 @@ impl Subscriptions {
             selector: Some(which.to_wire()),
             per_second,
         };
-        let unpark = |channel, request| async move { grpc(channel).unpark(request).await };
-        Ok(Unparked::from_wire(self.calls.change(request, unpark).await?))
+        Ok(Unparked::from_wire(self.calls.change(request).await?))
     }
-}
-
-fn grpc(channel: Channel) -> SubscriptionsClient<Channel> {
-    SubscriptionsClient::new(channel)
 }

@@ -5,11 +5,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_proto::v1;
-use quorate_proto::v1::users_client::UsersClient;
 use sha2::{Digest as _, Sha256};
 
 use crate::calls::Caller;
-use crate::connect::Channel;
 use crate::error::Error;
 use crate::settings::millis;
 
@@ -235,8 +233,7 @@ impl Users {
             grants: user.grants.into_iter().map(|grant| self.to_wire(grant)).collect(),
             token: user.token.map(|(name, token)| token.to_wire(&name)),
         };
-        let create = |channel, request| async move { grpc(channel).create(request).await };
-        self.calls.change(request, create).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Gives a user permissions besides those that it has.
@@ -268,8 +265,7 @@ impl Users {
     }
 
     async fn update(&self, request: v1::UpdateUserRequest) -> Result<(), Error> {
-        let update = |channel, request| async move { grpc(channel).update(request).await };
-        self.calls.change(request, update).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// Deletes a user. Its streams end.
@@ -278,8 +274,7 @@ impl Users {
     /// Reasons `UNKNOWN_USER`, `PERMISSION_DENIED`, `LAST_ADMIN`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, user: &str) -> Result<(), Error> {
         let request = v1::DeleteUserRequest { name: user.to_owned() };
-        let delete = |channel, request| async move { grpc(channel).delete(request).await };
-        self.calls.change(request, delete).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// All users by name.
@@ -290,8 +285,7 @@ impl Users {
         let mut users: Vec<User> = Vec::new();
         loop {
             let after = users.last().map(|user| user.name.clone()).unwrap_or_default();
-            let list = |channel, request| async move { grpc(channel).list(request).await };
-            let page = self.calls.read(v1::ListUsersRequest { after, limit: 0 }, list).await?;
+            let page = self.calls.read(v1::ListUsersRequest { after, limit: 0 }).await?;
             users.extend(page.users.into_iter().map(user_in));
             if !page.more {
                 return Ok(users);
@@ -312,8 +306,7 @@ impl Users {
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
         let (user, token, ttl_ms) = (user.to_owned(), Some(token.to_wire(name)), millis("ttl", ttl)?);
-        let create = |channel, request| async move { grpc(channel).create_token(request).await };
-        self.calls.change(v1::CreateTokenRequest { user, token, ttl_ms }, create).await.map(drop)
+        self.calls.change(v1::CreateTokenRequest { user, token, ttl_ms }).await.map(drop)
     }
 
     /// Revokes a token. Streams that were opened with it end within 2 s.
@@ -322,8 +315,7 @@ impl Users {
     /// Reasons `UNKNOWN_USER`, `PERMISSION_DENIED`, `LAST_ADMIN`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn revoke_token(&self, user: &str, name: &str) -> Result<(), Error> {
         let request = v1::RevokeTokenRequest { user: user.to_owned(), name: name.to_owned() };
-        let revoke = |channel, request| async move { grpc(channel).revoke_token(request).await };
-        self.calls.change(request, revoke).await.map(drop)
+        self.calls.change(request).await.map(drop)
     }
 
     /// The user that this client shows itself as, and how; `None` if there are no users.
@@ -331,9 +323,7 @@ impl Users {
     /// # Errors
     /// Reason `UNAUTHENTICATED`; [`Error::NoLeader`].
     pub async fn who_am_i(&self) -> Result<Option<(User, Proof)>, Error> {
-        let ask = |channel, request| async move { grpc(channel).who_am_i(request).await };
-        let v1::WhoAmIResponse { user, token, certificate } =
-            self.calls.read(v1::WhoAmIRequest {}, ask).await?;
+        let v1::WhoAmIResponse { user, token, certificate } = self.calls.read(v1::WhoAmIRequest {}).await?;
         let by = match (certificate, token.is_empty()) {
             (true, _) => Proof::Certificate,
             (false, true) => Proof::Password,
@@ -361,8 +351,7 @@ impl Users {
             resource: resource.to_wire().into(),
             name: name.to_owned(),
         };
-        let ask = |channel, request| async move { grpc(channel).can(request).await };
-        Ok(self.calls.read(request, ask).await?.can)
+        Ok(self.calls.read(request).await?.can)
     }
 
     fn to_wire(&self, grant: Grant) -> v1::Grant {
@@ -374,10 +363,6 @@ impl Users {
             permissions: permissions.into_iter().map(|one| one.to_wire().into()).collect(),
         }
     }
-}
-
-fn grpc(channel: Channel) -> UsersClient<Channel> {
-    UsersClient::new(channel)
 }
 
 impl Grant {

@@ -1,7 +1,7 @@
 //! A call of the wire is worth nothing until people can make it: the client has a method for each, the
 //! command line a verb, and the pages say what it does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use crate::architecture::{assert_none, root, sources};
@@ -69,26 +69,14 @@ const CALLS: &[(&str, &[&str])] = &[
     ("Users.WhoAmI", &["whoami"]),
 ];
 
-/// `Service.Call`, as the .proto files of the public API have them.
-fn offered() -> BTreeSet<String> {
+/// `Service.Call`, as the .proto files of the public API have them, and the type of its request.
+fn offered() -> BTreeMap<String, String> {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
-    let calls = wire.lines().filter_map(|line| line.strip_prefix("call quorate.v1."));
-    let names = calls.map(|call| call.split(' ').next().expect("a name").replace('/', "."));
-    names.collect()
-}
-
-/// The name of a call as a method of the generated client.
-fn method(call: &str) -> String {
-    let (_, call) = call.split_once('.').expect("Service.Call");
-    let mut name = String::new();
-    for letter in call.chars() {
-        if letter.is_ascii_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.extend(letter.to_lowercase());
-    }
-    // A word of the language is written raw.
-    if name == "await" { format!("r#{name}") } else { name }
+    let call = |line: &str| {
+        let (asked, _) = line.strip_prefix("call quorate.v1.")?.split_once(" -> ")?;
+        Some((asked.split_once(' ')?.0.replace('/', "."), asked.rsplit_once('.')?.1.to_owned()))
+    };
+    wire.lines().filter_map(call).collect()
 }
 
 #[test]
@@ -100,11 +88,8 @@ fn every_call_has_a_method_of_the_client() {
         .collect();
     let missing: Vec<String> = offered()
         .into_iter()
-        .filter(|call| {
-            let service = call.split('.').next().expect("a service");
-            let made = format!(".{}(", method(call));
-            !client.contains(&made) || !client.contains(&format!("{service}Client"))
-        })
+        .filter(|(_, request)| !client.contains(&format!("v1::{request} {{")))
+        .map(|(call, _)| call)
         .collect();
     assert_none(&missing, "client/src/ makes no such call: give a handle a method for it");
 }
@@ -113,7 +98,7 @@ fn every_call_has_a_method_of_the_client() {
 fn every_call_has_a_verb_of_the_command_line_and_is_described() {
     let known: BTreeSet<String> = CALLS.iter().map(|(call, _)| (*call).to_owned()).collect();
     assert_eq!(
-        offered(),
+        offered().into_keys().collect::<BTreeSet<_>>(),
         known,
         "left: the calls of the wire; right: those of which this table knows the verb"
     );

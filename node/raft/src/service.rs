@@ -217,6 +217,7 @@ impl Peer for PeerApi {
         {
             let place = Place { peer_addr: request.peer_addr, client_addr: request.client_addr };
             replica.claim(request.node_id, &request.incarnation, place);
+            replica.beat_now();
         }
         let tails =
             replicas.iter().map(|(shard, r)| wire::ShardTail { shard: *shard, last: r.durable_tail() });

@@ -126,6 +126,14 @@ impl Replica {
         self.0.leadership.borrow().mine && self.membership().voters.iter().all(is_majority)
     }
 
+    /// A leader sends its next heartbeats at once: a member that has restarted is not ready before it hears one.
+    pub(crate) fn beat_now(&self) {
+        if self.0.leadership.borrow().mine {
+            // If Raft's queue is full, the member waits for the interval.
+            let _ = futures::FutureExt::now_or_never(self.0.raft.trigger().heartbeat());
+        }
+    }
+
     /// Why new bytes are refused, while they are and this node leads.
     pub fn refusal(&self) -> watch::Receiver<Option<Shortage>> {
         self.0.refusal.subscribe()

@@ -14,6 +14,8 @@
 //! of them passes for one that follows. A payload cannot pass for a batch, since the seed is nobody's but the
 //! directory's.
 
+use std::ops::Range;
+
 use quorate_simpoint::{Bug, planted};
 use twox_hash::XxHash3_64;
 
@@ -32,12 +34,10 @@ const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QBAT";
 /// A longer buffer is not kept.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
-/// How much of a segment is read at once where its records are short.
-const WINDOW_BYTES: u64 = 256 << 10;
+/// How much of a segment is read at once where its records are short, or each block is looked at.
+const WINDOW_BYTES: u64 = 2 << 20;
 /// Behind a payload of this length only two blocks are read: the next payload is probably skipped, too.
 const SKIP_BYTES: u64 = 32 << 10;
-/// How much of a segment is read at once when each block is looked at.
-const SEARCH_BYTES: usize = 2 << 20;
 
 /// Where a batch stands: what the next one must say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,18 +149,20 @@ pub(crate) struct Found {
     pub end: u64,
 }
 
-/// Reads a segment from its beginning to its end, a stretch at a time.
+/// Reads a segment from its beginning to its end, a stretch at a time. It bypasses the page cache, which would
+/// read ahead into the payloads.
 pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
-    bytes: Vec<u8>,
-    from: u64,
+    bytes: Pages,
+    /// The blocks that `bytes` begins with.
+    held: Range<u64>,
     /// The place that was asked for last.
     asked: u64,
 }
 
 impl<'a> Window<'a> {
     pub fn new(segment: &'a Segment) -> Window<'a> {
-        Window { segment, bytes: Vec::new(), from: 0, asked: 0 }
+        Window { segment, bytes: Pages::default(), held: 0..0, asked: 0 }
     }
 
     /// `len` bytes from there; `None` beyond the end.
@@ -169,16 +171,28 @@ impl<'a> Window<'a> {
         if end > self.segment.len {
             return Ok(None);
         }
-        if at < self.from || end > self.from + self.bytes.len() as u64 {
+        if at < self.held.start || end > self.held.end {
             let is_dense = (self.asked + 1..self.asked + SKIP_BYTES).contains(&at);
-            let ahead = if is_dense { (2 * self.bytes.len() as u64).min(WINDOW_BYTES) } else { 0 };
-            let until = (at + ahead.max(2 * BLOCK)).max(end).min(self.segment.len);
-            self.bytes = self.segment.read(at, (until - at) as usize)?;
-            self.from = at;
+            let ahead = if is_dense { 2 * (self.held.end - self.held.start) } else { 0 };
+            let from = at / BLOCK * BLOCK;
+            self.load(from, (from + ahead.clamp(2 * BLOCK, WINDOW_BYTES)).max(end))?;
         }
         self.asked = at;
-        let from = (at - self.from) as usize;
+        let from = (at - self.held.start) as usize;
         Ok(Some(&self.bytes[from..from + len]))
+    }
+
+    /// Reads from the beginning of a block up to the block that holds the byte before `until`.
+    fn load(&mut self, from: u64, until: u64) -> Result<(), Error> {
+        let until = until.next_multiple_of(BLOCK).min(self.segment.len);
+        let len = (until - from) as usize;
+        if self.bytes.len() < len {
+            self.bytes = Pages::new(len);
+        }
+        self.held = 0..0;
+        self.segment.read_blocks(from, &mut self.bytes[..len])?;
+        self.held = from..until;
+        Ok(())
     }
 
     /// The batch that begins there; `None` if there is none that is whole.
@@ -240,18 +254,18 @@ impl<'a> Window<'a> {
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
     pub fn later_batch(&mut self, mut from: u64, chain: Chain) -> Result<Option<u64>, Error> {
-        let mut pages = Pages::new(SEARCH_BYTES.min(self.segment.len as usize));
         while let Some(start) = self.segment.next_written(from) {
-            let blocks = &mut pages[..SEARCH_BYTES.min((self.segment.len - start) as usize)];
-            self.segment.read_blocks(start, blocks)?;
-            for (at, block) in (start..).step_by(BLOCK as usize).zip(blocks.chunks(BLOCK as usize)) {
+            self.load(start, start + WINDOW_BYTES)?;
+            for (at, block) in
+                self.held.clone().step_by(BLOCK as usize).zip(self.bytes.chunks(BLOCK as usize))
+            {
                 let number = block[24..].first_chunk().map(|number| u64::from_le_bytes(*number));
                 let seems_later = block.starts_with(MAGIC) && number > Some(chain.number);
-                if seems_later && self.batch(at, chain.seed)?.is_some() {
+                if seems_later && Window::new(self.segment).batch(at, chain.seed)?.is_some() {
                     return Ok(Some(at));
                 }
             }
-            from = start + blocks.len() as u64;
+            from = self.held.end;
         }
         Ok(None)
     }

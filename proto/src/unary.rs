@@ -1,0 +1,57 @@
+//! Calls with one request and one answer, known by the type of the request.
+//!
+//! A generated client compiles tonic's code, and its caller's retries, once for each method. A caller that
+//! encodes the request itself and sends it with [`Encoded`] compiles them once for all.
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use tonic::Status;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+/// The request of a public call with one answer.
+pub trait Unary: Message {
+    /// The method: `/<package>.<service>/<method>`.
+    const PATH: &'static str;
+    /// Its answer.
+    type Answer: Message + Default;
+}
+
+include!(concat!(env!("OUT_DIR"), "/unary.rs"));
+
+/// The codec of messages that the caller encodes and decodes.
+#[derive(Debug, Clone, Copy)]
+pub struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, item: Bytes, buf: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buf.put_slice(&item);
+        Ok(())
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buf.copy_to_bytes(buf.remaining())))
+    }
+}
