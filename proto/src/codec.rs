@@ -22,7 +22,7 @@ pub trait Parts {
     const MAX: usize;
 }
 
-include!(concat!(env!("OUT_DIR"), "/parts.rs"));
+include!("../generated/parts.rs");
 
 /// See the module.
 #[derive(Debug, Clone)]

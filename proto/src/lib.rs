@@ -10,19 +10,19 @@ pub mod unary;
 
 /// The public API.
 pub mod v1 {
-    tonic::include_proto!("quorate.v1");
+    include!("../generated/quorate.v1.rs");
 }
 
 /// Node to node.
 pub mod peer {
     /// The only version so far.
     pub mod v1 {
-        tonic::include_proto!("quorate.peer.v1");
+        include!("../generated/quorate.peer.v1.rs");
     }
 }
 
 /// The compiled descriptors of all services for clients, for gRPC reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/descriptors.bin");
 
 /// The `domain` of every `google.rpc.ErrorInfo` that a Quorate server attaches to a status.
 pub const ERROR_DOMAIN: &str = "quorate";

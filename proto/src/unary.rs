@@ -16,7 +16,7 @@ pub trait Unary: Message {
     type Answer: Message + Default;
 }
 
-include!(concat!(env!("OUT_DIR"), "/unary.rs"));
+include!("../generated/unary.rs");
 
 /// The codec of messages that the caller encodes and decodes.
 #[derive(Debug, Clone, Copy)]

@@ -1,11 +1,11 @@
 //! Where a server's log goes, and what is in it.
 
 use quorate_node::config::Invalid;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
+use tracing_subscriber::{Layer as _, Registry, fmt, reload};
 
 use super::recent::Lines;
 
@@ -17,33 +17,38 @@ const LIBRARIES: &str = "openraft=error,h2=error";
 #[derive(Debug)]
 pub struct Log {
     /// Levels, for everything and for single modules.
-    pub levels: EnvFilter,
+    pub levels: Targets,
     /// An object a line, instead of text.
     pub is_json: bool,
 }
 
 /// Changes the levels while the server runs.
-pub(super) struct Levels(reload::Handle<EnvFilter, Registry>);
+pub(super) struct Levels(reload::Handle<Targets, Registry>);
 
 impl Levels {
     /// From now on these are in force.
-    pub(super) fn set(&self, levels: EnvFilter) {
+    pub(super) fn set(&self, levels: Targets) {
         let _ = self.0.reload(levels); // fails only without a log
     }
 }
 
 /// The levels that the setting `log` names. `RUST_LOG` goes before it, as in other programs.
-pub(super) fn levels(text: &str) -> Result<EnvFilter, Invalid> {
+pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     let wrong = |text: &str, why: &str| Invalid { key: "log", problem: format!("{text:?}: {why}") };
     if let Some(text) = by_variable() {
-        return EnvFilter::try_new(&text).map_err(|e| wrong(&text, &format!("RUST_LOG cannot be read: {e}")));
+        return parse(&text).map_err(|e| wrong(&text, &format!("RUST_LOG cannot be read: {e}")));
     }
     // A word that is no level would be taken for the name of a module, and nothing else be logged.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
         return Err(wrong(part, "is none of error, warn, info, debug, trace and off"));
     }
-    EnvFilter::try_new(format!("{LIBRARIES},{text}")).map_err(|e| wrong(text, &e.to_string()))
+    parse(&format!("{LIBRARIES},{text}")).map_err(|e| wrong(text, &e.to_string()))
+}
+
+fn parse(levels: &str) -> Result<Targets, ParseError> {
+    // An empty part would be taken for the level `error`.
+    levels.split(',').map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(",").parse()
 }
 
 /// What `RUST_LOG` says, if anything.
@@ -73,4 +78,20 @@ pub(super) fn to_stderr(log: Log) -> Levels {
     // A second call in one process changes nothing.
     let _ = tracing_subscriber::registry().with(levels).with(recent).with(lines).try_init();
     Levels(handle)
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn the_last_level_of_a_module_counts_and_empty_parts_do_not() {
+        let levels = parse("openraft=error,h2=error,info, openraft=warn,").expect("levels");
+        assert!(levels.would_enable("quorate_raft", &Level::INFO));
+        assert!(levels.would_enable("openraft::core", &Level::WARN));
+        assert!(!levels.would_enable("h2::frame", &Level::WARN));
+        assert!(parse("h2=loud").is_err());
+    }
 }

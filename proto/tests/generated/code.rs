@@ -1,9 +1,7 @@
 //! Compiles the .proto files with protox, so that no `protoc` has to be installed.
 
-#[path = "build/wire.rs"]
-mod wire;
-
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use prost::Message;
 use prost_types::FileDescriptorSet;
@@ -33,26 +31,28 @@ const ENCODED: [(&str, &str); 5] = [
     ("Schedule", "message"),
 ];
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    println!("cargo:rerun-if-changed=build");
-    let mut descriptors = protox::compile(FILES, ["proto"])?;
-    let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
+/// What the .proto files say.
+pub fn descriptors() -> FileDescriptorSet {
+    protox::compile(FILES, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")]).expect("the .proto files compile")
+}
+
+/// Writes the files of `generated/` to `out`.
+pub fn generate(out: &Path) -> std::io::Result<()> {
+    let mut descriptors = descriptors();
     // Reflection is for clients: what nodes say among each other is not part of it.
     let mut public = descriptors.clone();
     public.file.retain(|file| file.package() != "quorate.peer.v1");
     std::fs::write(out.join("descriptors.bin"), public.encode_to_vec())?;
-    std::fs::write(out.join("descriptors.txt"), wire::text(&descriptors))?;
     for (message, field) in ENCODED {
         keep_encoded(&mut descriptors, message, field);
     }
     std::fs::write(out.join("parts.rs"), parts(&descriptors))?;
     std::fs::write(out.join("unary.rs"), unary(&public))?;
     tonic_prost_build::configure()
+        .out_dir(out)
         .codec_path("crate::codec::Counting")
         .bytes(".") // bodies are slices of the receive buffer
-        .compile_fds(descriptors)?;
-    Ok(())
+        .compile_fds(descriptors)
 }
 
 /// How many parts each message of a call may have: what clients ask is counted, answers and what nodes say
