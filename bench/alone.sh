@@ -83,8 +83,10 @@ applied() {
         jq -r "select(.name == \"n$1\") | .applied // empty"
 }
 
-measure_restart() {
-    local node=$1 role=$2 port until began ready="" there now
+# restart ROLE: kills a node of this role and starts it again.
+restart() {
+    local role=$1 node port until began ready="" there now
+    node=$(node_of_role "$role")
     port=$((quorate_port + 10 * (node - 1)))
     until=$(applied "$node")
     kill -KILL "$(<"$scratch/quorate/n$node.pid")"
@@ -100,8 +102,22 @@ measure_restart() {
         [[ -n $ready && ${there:-0} -ge $until ]] && break
         ((now - began < 60000)) || { say "node $node is not back after a minute"; exit 1; }
     done
-    echo "| restart of the $role with that backlog, ms until it is ready | $ready |"
-    echo "| … ms until it has applied what was there | $((now - began)) |"
+    echo "$ready" >>"$scratch/ready.$role"
+    echo $((now - began)) >>"$scratch/applied.$role"
+}
+
+# One restart says little: it depends on when the state was flushed, and on when the next heartbeat comes.
+measure_restarts() {
+    local role
+    for _ in $(seq $((3 * runs))); do
+        ask . bench pipeline --producers 8 --consumers 8 --rate 2000 --seconds 1 --warmup "$((RANDOM % 1000))ms" >/dev/null
+        restart follower
+        restart leader
+    done
+    for role in follower leader; do
+        echo "| restart of the $role with that backlog, ms until it is ready | $(median <"$scratch/ready.$role") |"
+        echo "| … ms until it has applied what was there | $(median <"$scratch/applied.$role") |"
+    done
 }
 
 node_of_role() {
@@ -166,7 +182,6 @@ awk -v line="$(head -c 768 /dev/urandom | base64 -w 0)" -v lines="$backlog" \
     'BEGIN { for (i = 0; i < lines; i++) print line }' |
     "$quorate" publish backlog --file - --endpoint "$(quorate_endpoints)" >/dev/null || exit 1
 measure_cold
-measure_restart "$(node_of_role follower)" follower
-measure_restart "$(node_of_role leader)" leader
+measure_restarts
 "$quorate" queue delete backlog --endpoint "$(quorate_endpoints)" >/dev/null
 measure_idle_queues

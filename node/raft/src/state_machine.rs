@@ -142,8 +142,8 @@ impl StateMachine {
     }
 
     /// What a snapshot of the flushed state would hold.
-    async fn current(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
-        let snapshot = self.gate.stored(self.state.snapshot().await)?;
+    fn current(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
+        let snapshot = self.gate.stored(self.state.as_flushed())?;
         let last_membership = members_from_bytes(&snapshot.membership())?;
         let last =
             if planted(Bug::PurgeAboveFlushed) { self.state.applied().last } else { snapshot.applied() };
@@ -222,7 +222,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
-        Ok(Some(self.current().await?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
+        // Without a flush, which every start would wait for: the log is never purged beyond the last one.
+        Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }
 
@@ -230,6 +231,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
-        self.current().await
+        self.gate.stored(self.state.snapshot().await)?;
+        self.current()
     }
 }

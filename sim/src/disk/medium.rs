@@ -184,6 +184,9 @@ impl Medium {
         // Safety: takes no pointer.
         let through = unsafe { libc::fcntl(fd, libc::F_GETFL) } & libc::O_DSYNC != 0;
         let is_batch = through && bytes.starts_with(BATCH);
+        // A disk would refuse it with O_DIRECT, and the log would then use the page cache unnoticed.
+        let is_aligned = (bytes.as_ptr().addr() | bytes.len() | offset as usize).is_multiple_of(4096);
+        assert!(!is_batch || is_aligned, "a batch of {} bytes at {offset} is not aligned", bytes.len());
         if through && self.tears_next(is_batch) {
             self.tear(fd, bytes, offset);
         }

@@ -79,7 +79,10 @@ impl Files {
         }
         let kept = usize::from(!frees);
         while self.ready(bytes).count() <= kept {
-            self.make(bytes)?;
+            match self.make(bytes) {
+                Err(Failure::Full | Failure::DiskFull) if self.remove_shorter(bytes)? => {}
+                made => made?,
+            }
         }
         let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
         end_former_use(&self.free[next])?;
@@ -91,6 +94,16 @@ impl Files {
         }
         self.note();
         Ok(())
+    }
+
+    /// Removes a free segment that is too short for a batch, so that its room can become part of a longer one.
+    /// False if there is none but the one that is kept for what makes room.
+    fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
+        let shorter = self.ready(0).find(|at| self.free[*at].len < bytes);
+        let Some(at) = shorter.filter(|_| self.ready(0).count() > 1) else { return Ok(false) };
+        self.free.remove(at).remove().map_err(Failure::Fatal)?;
+        self.note();
+        Ok(true)
     }
 
     /// The next batch gets the number of the torn one, but may go to another segment. Then the next start

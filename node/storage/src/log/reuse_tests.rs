@@ -96,6 +96,22 @@ fn a_segment_loses_its_first_batch_before_it_is_used_again() {
     assert_eq!(fs::read(tmp.path().join("segment-1")).unwrap()[..64], [0; 64]);
 }
 
+#[test]
+fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
+    let tmp = tempfile::tempdir().unwrap();
+    let short = |number| Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES).unwrap());
+    let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
+    let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=6).map(short).collect());
+    let room = Arc::new(LogRoom::new(dir.clone(), 6 * SEGMENT_BYTES, &runner));
+    let mut files = Files { dir, live: Arc::default(), room, free, named: 6, size, torn: None };
+    assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
+    assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
+
+    files.room = Arc::new(LogRoom::new(files.dir.clone(), 0, &runner));
+    assert!(files.place(3 * SEGMENT_BYTES, 0, false).is_err());
+    assert_eq!(files.free.len(), 1, "one stays for a purge");
+}
+
 /// Spoils a byte of the only payload that consists of this one.
 fn tear(dir: &Path, of: u8) {
     for (path, mut bytes) in files(dir) {

@@ -34,7 +34,10 @@ impl State {
     }
 
     /// The rows that are on disk now.
-    pub(crate) fn as_flushed(&self) -> Result<Snapshot, Error> {
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`].
+    pub fn as_flushed(&self) -> Result<Snapshot, Error> {
         Snapshot::new(&self.core)
     }
 }
