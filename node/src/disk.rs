@@ -43,6 +43,7 @@ pub(crate) fn state_options(config: &Config, parts: &Components) -> StateOptions
         // Segments of the log that are free again are no room for the state.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_PARTS,
         on_fatal: parts.on_fatal.clone(),
+        ..defaults
     }
 }
 

@@ -33,6 +33,9 @@ const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HE
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
+/// A member that is opening its log is asked again for so long, and this often: it needs entries to be ready.
+const START_PATIENCE: Duration = Duration::from_millis(200);
+const START_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What an entry takes in a message besides its payload, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;
@@ -257,11 +260,19 @@ pub async fn hello(
         // The second counts.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
-    let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
-        .await
-        .map_err(|_| silent("no answer within 1 s".into()))?
-        .map_err(|status| silent(status.message().to_owned()))?
-        .into_inner();
+    let starts_until = tokio::time::Instant::now() + START_PATIENCE;
+    let answer = loop {
+        let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
+            .await
+            .map_err(|_| silent("no answer within 1 s".into()))?
+            .map_err(|status| silent(status.message().to_owned()))?
+            .into_inner();
+        let is_starting = answer.node_id == id && answer.tails.is_empty();
+        if !is_starting || tokio::time::Instant::now() >= starts_until {
+            break answer;
+        }
+        tokio::time::sleep(START_LOOK_INTERVAL).await;
+    };
     let same = answer.cluster_id.as_ref() == me.cluster_id
         && answer.node_id == id
         && (answer.incarnation.as_ref() == peer.incarnation || planted(Bug::AmnesiaAccepted));

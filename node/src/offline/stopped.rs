@@ -34,7 +34,11 @@ impl Stopped {
     pub async fn open(dir: &DataDir, config: &Config, parts: &Components) -> Result<Self, StartError> {
         let identity = dir.identity().ok_or(StartError::NoCluster)?;
         let logs = Log::open(dir, disk::log_options(config, parts), &parts.disk)?;
-        let options = StateOptions { flush_bytes: u64::MAX / 2, ..disk::state_options(config, parts) };
+        let options = StateOptions {
+            flush_bytes: u64::MAX / 2,
+            flush_entries: u64::MAX,
+            ..disk::state_options(config, parts)
+        };
         match logs.shard(FIRST).and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log))) {
             Ok((state, log)) => Ok(Self { identity, log, state, logs, versions: parts.versions }),
             Err(e) => {

@@ -270,6 +270,9 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
     let mut config = settings.config().map_err(wrong)?;
     settings.threads().map_err(wrong)?;
+    // openraft's first histogram computes 26 MB of tables. That takes as long as opening the log.
+    let tables = async { drop(base2histogram::Histogram::<()>::new()) };
+    drop(Threads.run("quorate-tables", Box::pin(tables)));
     let backups = settings.backups().map_err(wrong)?;
     let first_backup = settings.place("restore-from").map_err(wrong)?;
     let collector = settings.otlp_endpoint().map(|endpoint| Collector::at(endpoint, &config.name));

@@ -44,7 +44,8 @@ impl SegmentSize {
         let at_most = |bytes: u64, most: u64| bytes.clamp(64 << 10, most).next_multiple_of(BLOCK);
         SegmentSize {
             min_bytes: at_most(log_bytes / 128, 4 << 20),
-            max_bytes: at_most(log_bytes / 8, 64 << 20),
+            // A start reads the whole of the last one.
+            max_bytes: at_most(log_bytes / 8, 32 << 20),
         }
     }
 }
@@ -77,12 +78,14 @@ impl Files {
                 return Ok(());
             }
         }
-        let kept = usize::from(!frees);
-        while self.ready(bytes).count() <= kept {
+        while self.ready(bytes).next().is_none() {
             match self.make(bytes) {
                 Err(Failure::Full | Failure::DiskFull) if self.remove_shorter(bytes)? => {}
                 made => made?,
             }
+        }
+        if !frees && self.ready(0).count() == 1 {
+            self.make(0)?;
         }
         let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
         end_former_use(&self.free[next])?;

@@ -101,9 +101,9 @@ fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
     let tmp = tempfile::tempdir().unwrap();
     let short = |number| Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES).unwrap());
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-    let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=6).map(short).collect());
-    let room = Arc::new(LogRoom::new(dir.clone(), 6 * SEGMENT_BYTES, &runner));
-    let mut files = Files { dir, live: Arc::default(), room, free, named: 6, size, torn: None };
+    let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=3).map(short).collect());
+    let room = Arc::new(LogRoom::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
+    let mut files = Files { dir, live: Arc::default(), room, free, named: 3, size, torn: None };
     assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
     assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
 

@@ -244,6 +244,7 @@ impl Levels {
     /// Moves what is active under what will be, to be flushed. `None` if the disk has it all.
     fn freeze(&mut self) -> Option<(Arc<Overlay>, Applied)> {
         self.flush_asked = false;
+        self.active_entries = 0;
         if self.flushed == self.applied.last {
             return None;
         }

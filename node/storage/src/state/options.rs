@@ -11,6 +11,8 @@ pub struct StateOptions {
     /// Bytes of rows in memory from which on a flush begins. [`State::ready`](super::State::ready) holds back
     /// at twice that, so that with the overlay being flushed a state takes at most about three times as much.
     pub flush_bytes: u64,
+    /// Entries after which a flush begins, however few rows they changed: a start applies them again.
+    pub flush_entries: u64,
     /// Bytes of the volume that [`State::room`](super::State::room) keeps for what makes room.
     pub reserve_bytes: u64,
     /// Called once when the state must stop.
@@ -22,6 +24,7 @@ impl Default for StateOptions {
         StateOptions {
             map: MapSize::default(),
             flush_bytes: 32 << 20,
+            flush_entries: 512,
             reserve_bytes: 256 << 20,
             on_fatal: crate::abort_process(),
         }

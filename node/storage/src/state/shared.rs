@@ -104,6 +104,8 @@ pub(crate) struct Levels {
     pub disk_rows: u64,
     /// Whether the actor was already told that the active overlay is over its bound.
     pub flush_asked: bool,
+    /// Entries that were applied since the last flush began.
+    pub active_entries: u64,
 }
 
 impl Levels {
@@ -119,6 +121,7 @@ impl Levels {
             needed: Needed::default(),
             disk_rows: 0,
             flush_asked: false,
+            active_entries: 0,
         }
     }
 }

@@ -275,6 +275,27 @@ fn a_state_that_lacks_what_the_log_purged_is_corrupt() {
 }
 
 #[test]
+fn many_small_entries_are_flushed_unasked() {
+    runtime().block_on(async {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = member(tmp.path());
+        let log = open_log(&dir, false);
+        let shard = log.shard(0).unwrap();
+        let options = StateOptions { flush_entries: 3, ..StateOptions::default() };
+        let state = State::open(&dir, &shard, options, &runner(false)).unwrap();
+        let mut flushed = Vec::new();
+        for index in 0..7 {
+            shard.append(vec![record(1, index, 10)], Box::new(|r| r.unwrap())).unwrap();
+            shard.wait_durable(index).await.unwrap();
+            put(&state, index, b"key", 10);
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            flushed.push(state.flushed().map(|id| id.index));
+        }
+        assert_eq!(flushed, [None, None, Some(2), Some(2), Some(2), Some(5), Some(5)]);
+    });
+}
+
+#[test]
 fn a_full_map_grows_while_it_is_read() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();

@@ -94,7 +94,11 @@ impl<'a> StateWriter<'a> {
             now.applied.membership = Bytes::copy_from_slice(&membership);
         }
         state.core.note_owed(now);
-        let over = now.active.cost() > state.core.options.flush_bytes || buggify("storage/writer/flush_now");
+        now.active_entries += 1;
+        let options = &state.core.options;
+        let over = now.active.cost() > options.flush_bytes
+            || now.active_entries >= options.flush_entries
+            || buggify("storage/writer/flush_now");
         let full = over && !now.flush_asked;
         now.flush_asked |= full;
         RwLockWriteGuard::unlock_fair(levels);
