@@ -126,7 +126,7 @@ impl Replica {
         self.0.leadership.borrow().mine && self.membership().voters.iter().all(is_majority)
     }
 
-    /// A leader sends its next heartbeats at once: a member that has restarted is not ready before it hears one.
+    /// A leader sends its next heartbeats at once: a restarted member is not ready before it hears one.
     pub(crate) fn beat_now(&self) {
         if self.0.leadership.borrow().mine {
             // If Raft's queue is full, the member waits for the interval.

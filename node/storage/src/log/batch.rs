@@ -149,8 +149,8 @@ pub(crate) struct Found {
     pub end: u64,
 }
 
-/// Reads a segment from its beginning to its end, a stretch at a time. It bypasses the page cache, which would
-/// read ahead into the payloads.
+/// Reads a segment from its beginning to its end, a stretch at a time. It bypasses the page cache, which
+/// would read ahead into the payloads.
 pub(crate) struct Window<'a> {
     pub segment: &'a Segment,
     bytes: Pages,

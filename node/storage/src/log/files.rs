@@ -99,7 +99,7 @@ impl Files {
         Ok(())
     }
 
-    /// Removes a free segment that is too short for a batch, so that its room can become part of a longer one.
+    /// Removes a free segment that is too short for a batch, so that a longer one can have its room.
     /// False if there is none but the one that is kept for what makes room.
     fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self.ready(0).find(|at| self.free[*at].len < bytes);
