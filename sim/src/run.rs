@@ -114,7 +114,6 @@ struct Run {
     faults: Faults,
     workload: Workload,
     late: Vec<Violation>,
-    lives: Vec<u32>,
     trace: Rc<RefCell<XxHash3_64>>,
 }
 
@@ -158,7 +157,6 @@ impl Run {
             world.start(id);
         }
         let workload = Workload::start(work, &mut world, &history);
-        let lives = vec![1; world.nodes.len()];
         Run {
             seed: options.seed,
             plan,
@@ -170,7 +168,6 @@ impl Run {
             faults,
             workload,
             late: Vec::new(),
-            lives,
             trace,
         }
     }
@@ -218,12 +215,6 @@ impl Run {
     /// A tick, and what is checked at every tick.
     fn step(&mut self) -> Result<(), Stop> {
         self.world.step().map_err(Stop::Crashed)?;
-        for (id, seen) in self.lives.iter_mut().enumerate() {
-            let life = self.world.nodes[id].lives();
-            if std::mem::replace(seen, life) != life {
-                self.checker.borrow_mut().restarted(id);
-            }
-        }
         let mut checker = self.checker.borrow_mut();
         let (bounds, at) = (Bounds { admitted: self.plan.unanswered_bytes_max }, self.world.elapsed());
         self.points.look_at_held(|host, component, held| {

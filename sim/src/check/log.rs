@@ -130,13 +130,6 @@ impl CommittedLog {
         }
     }
 
-    /// A new life of a node begins: it may start again lower.
-    pub(super) fn restarted(&mut self, node: usize) {
-        if let Some(slot) = self.last.get_mut(&node) {
-            slot.1 = None;
-        }
-    }
-
     /// The first index; meaningless while nothing was applied.
     pub(super) fn first(&self) -> u64 {
         self.first
@@ -197,7 +190,6 @@ mod tests {
         let mut told = told();
         told.apply(1, 1, 0, 0, None, 0);
         told.apply(1, 1, 3, 1, Some(b"b"), 2); // after a snapshot
-        told.log.restarted(0);
         told.apply(0, 2, 2, 1, Some(b"a"), 1);
         told.apply(0, 2, 3, 1, Some(b"b"), 2);
         assert_eq!(told.report.violations(), []);

@@ -143,12 +143,6 @@ impl Checker {
         bounds.check(name, component, held, at, &mut self.report);
     }
 
-    /// A new life of a node begins.
-    pub(crate) fn restarted(&mut self, node: usize) {
-        self.log.restarted(node);
-        self.watch.restarted(node);
-    }
-
     /// After the faults are healed and the queues drained: looks at the whole run.
     pub(crate) fn finish(&mut self, world: &World) {
         self.tick(world);
@@ -225,7 +219,7 @@ mod tests {
         let history = Rc::new(History::default());
         let mut checker = Checker::new(Rc::clone(&history));
         let entry = Batch::new(7, vec![Verb::Tick(Tick {}).into()]).encode();
-        let told = |checker: &mut Checker, node, digest: [u8; 16]| {
+        let told = |checker: &mut Checker, node, life, digest: [u8; 16]| {
             let digest = || Some(digest);
             let applied = Applied {
                 data_dir: Path::new(""),
@@ -236,13 +230,12 @@ mod tests {
                 entry: Some(&entry),
                 digest: &digest,
             };
-            checker.applied(node, 1, Duration::ZERO, &applied);
+            checker.applied(node, life, Duration::ZERO, &applied);
         };
-        told(&mut checker, 0, [1; 16]);
-        checker.restarted(0);
-        told(&mut checker, 0, [1; 16]);
+        told(&mut checker, 0, 1, [1; 16]);
+        told(&mut checker, 0, 2, [1; 16]);
         assert_eq!(checker.violations(), []);
-        told(&mut checker, 1, [2; 16]);
+        told(&mut checker, 1, 1, [2; 16]);
 
         checker.replay.advance(&checker.log, &mut checker.report);
         let who = Who { client: 0, life: 1, actor: 0 };

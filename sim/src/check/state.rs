@@ -43,6 +43,8 @@ struct Marks {
 /// See the module.
 #[derive(Default)]
 pub(super) struct Watch {
+    /// The current life of each node.
+    lives: BTreeMap<usize, u32>,
     /// What each node showed last in its current life.
     seen: BTreeMap<usize, Seen>,
     /// Replicated time as each node showed it last in its current life.
@@ -61,10 +63,8 @@ impl Watch {
         let at = world.elapsed();
         self.ticks += 1;
         for (node, host) in world.nodes.iter().enumerate() {
-            let Some(shard) = host.shard() else {
-                self.restarted(node);
-                continue;
-            };
+            self.in_life(node, host.lives());
+            let Some(shard) = host.shard() else { continue };
             self.look(node, seen(&shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()
@@ -82,10 +82,12 @@ impl Watch {
         }
     }
 
-    /// A new life may show less.
-    pub(super) fn restarted(&mut self, node: usize) {
-        self.seen.remove(&node);
-        self.time_ms.remove(&node);
+    /// A new life may show less. It may begin in the tick in which the former one ended.
+    fn in_life(&mut self, node: usize, life: u32) {
+        if self.lives.insert(node, life) != Some(life) {
+            self.seen.remove(&node);
+            self.time_ms.remove(&node);
+        }
     }
 
     fn look(&mut self, node: usize, seen: Seen, at: Duration, report: &mut Report) {
@@ -190,6 +192,7 @@ mod tests {
 
     fn found(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
         let (mut watch, mut report) = (Watch::default(), Report::default());
+        watch.in_life(0, 1);
         watch.look(0, good(), AT, &mut report);
         act(&mut watch, &mut report);
         report.checks()
@@ -209,12 +212,14 @@ mod tests {
     #[test]
     fn a_new_life_may_show_less_and_the_same_life_not() {
         let less = Seen { flushed: Some(4), applied: Some(4), ..good() };
-        assert_eq!(found(|watch, report| watch.look(0, less, AT, report)), [BACK]);
-        let again = |watch: &mut Watch, report: &mut Report| {
-            watch.restarted(0);
-            watch.look(0, less, AT, report);
+        let less_in = |life| {
+            found(|watch, report| {
+                watch.in_life(0, life);
+                watch.look(0, less, AT, report);
+            })
         };
-        assert_eq!(found(again), Vec::<&str>::new());
+        assert_eq!(less_in(1), [BACK]);
+        assert_eq!(less_in(2), Vec::<&str>::new());
         let lower = Seen { term: 3, ..good() };
         assert_eq!(found(|watch, report| watch.look(0, lower, AT, report)), [BACK]);
     }
