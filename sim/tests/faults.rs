@@ -3,13 +3,15 @@
 //!
 //! `faults` runs them all, `faults <seed> <seconds> <number>…` one without the faults of these numbers,
 //! `faults unanswered` the deaths between commit and answer, `faults astray` nodes that apply otherwise than
-//! the others, `faults ill` disks that hang or run full.
+//! the others, `faults ill` disks that hang or run full, `faults reuse` writes that are lost where the log
+//! goes on in a segment that it has used before.
 
 mod abreast;
 
 use std::process::{Command, ExitCode};
 
 use abreast::abreast;
+use quorate_sim::faults::reuse::{Lost, Start};
 
 quorate_sim::interpose!();
 
@@ -27,6 +29,7 @@ fn main() -> ExitCode {
         (_, Some("unanswered")) => tell(in_directory(unanswered)),
         (_, Some("ill")) => tell(in_directory(|dir| ill(&arguments[1..], dir))),
         (_, Some("astray")) => tell(in_directory(|dir| astray(&arguments[1..], dir))),
+        (_, Some("reuse")) => tell(in_directory(|dir| reuse(&arguments[1..], dir))),
         _ => all(),
     }
 }
@@ -66,6 +69,17 @@ fn ill(how: &[String], dir: &std::path::Path) -> Result<String, String> {
     }
 }
 
+/// Which write is lost besides the first batch; and whether the log lacks its means against that.
+fn reuse(how: &[String], dir: &std::path::Path) -> Result<String, String> {
+    let lost = if how.contains(&"erase".to_owned()) { Lost::Erase } else { Lost::Summary };
+    let unseen = how.contains(&"unseen".to_owned());
+    match (quorate_sim::faults::reuse::run(lost, unseen, dir)?, unseen) {
+        (Start::Refused, false) => Ok("the node has found the damage".into()),
+        (Start::Shorter, true) => Ok("the node has started without records that it had".into()),
+        (start, _) => Err(format!("its start: {start:?}")),
+    }
+}
+
 fn tell(result: Result<String, String>) -> ExitCode {
     match result {
         Ok(told) => {
@@ -85,6 +99,7 @@ fn all() -> ExitCode {
     for how in ["leader-hangs", "leader-blocked", "follower-hangs", "follower-full", "followers-full"] {
         runs.extend([format!("ill {how}"), format!("ill {how} unseen")]);
     }
+    runs.extend(["erase", "erase unseen", "summary", "summary unseen"].map(|how| format!("reuse {how}")));
     runs.extend((0..SEEDS).map(|seed| format!("{seed} {SECONDS}")));
     if abreast(&runs, |run| again(run)).contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -94,6 +94,10 @@ bugs! {
     SwitchBeforeRows = "switch-before-rows", "P10";
     /// A torn batch stays on disk when the next one goes to another segment.
     TornBatchStays = "torn-batch-stays", "P1";
+    /// A segment is used again with the first batch of its former use.
+    FormerUseStays = "former-use-stays", "P1";
+    /// A start does not look for what follows a last segment that has its summary.
+    ContinuationIgnored = "continuation-ignored", "P1";
     /// A compacted state takes the place of the former one before it is synced.
     CompactionWithoutSync = "compaction-without-sync", "P1";
     /// A compacted state does not know which records of the log its rows need.

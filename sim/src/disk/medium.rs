@@ -11,13 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::content::{Change, Content, SECTOR};
-use super::trouble::{Failure, Trouble};
+use super::trouble::{BATCH, BLOCK, Failure, Trouble};
 use super::{Image, Loss, Space, Work, image, pages, path_of};
 use crate::seed::Rng;
-
-/// How a batch of the log begins, and at a multiple of how many bytes.
-const BATCH: &[u8] = b"QBAT";
-const BLOCK: u64 = 4096;
 
 /// Number of an inode.
 pub(super) type Inode = u64;
@@ -206,6 +202,7 @@ impl Medium {
         let bytes = &bytes[..len];
         self.work.bytes += len as u64;
         let changes = match (self.trouble.lies(), through) {
+            (_, true) if self.trouble.loses(bytes, offset) => Vec::new(),
             (false, true) if bytes.starts_with(BATCH) => {
                 self.withheld = None;
                 vec![Change::Put(offset, bytes.to_vec())]

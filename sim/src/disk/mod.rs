@@ -19,7 +19,7 @@ pub(crate) use image::Image;
 pub use image::Loss;
 pub(crate) use medium::Medium;
 pub(crate) use space::Space;
-pub(crate) use trouble::{Failure, Trouble};
+pub(crate) use trouble::{Failure, Trouble, Turn};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -24,6 +24,33 @@ impl Failure {
     }
 }
 
+/// How a batch of the log begins, and at a multiple of how many bytes.
+pub(super) const BATCH: &[u8] = b"QBAT";
+pub(super) const BLOCK: u64 = 4096;
+/// How the footer of a segment's summary begins, and its length.
+const SUMMARY: &[u8] = b"QSUM";
+const FOOTER_BYTES: usize = 56;
+
+/// The three writes with which the log goes on in a segment that it has used before, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// Zeros over the first batch of the former use.
+    Erase,
+    FirstBatch,
+    /// At the end of the segment before.
+    Summary,
+}
+
+impl Turn {
+    fn of(bytes: &[u8], offset: u64) -> Option<Turn> {
+        match offset {
+            0 if bytes.starts_with(BATCH) => Some(Turn::FirstBatch),
+            0 => (*bytes == [0; BLOCK as usize]).then_some(Turn::Erase),
+            _ => bytes.last_chunk::<FOOTER_BYTES>()?.starts_with(SUMMARY).then_some(Turn::Summary),
+        }
+    }
+}
+
 /// What goes wrong with a disk from now on.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trouble {
@@ -36,9 +63,17 @@ pub(crate) struct Trouble {
     pub(crate) lose_writes: u32,
     /// So many of the coming writes go to another place of the same file. Of LMDB's pages only the values do.
     pub(crate) misdirect_writes: u32,
+    /// The next write of each of these kinds is acknowledged by the medium and never gets there.
+    pub(crate) lose_at_turn: Vec<Turn>,
 }
 
 impl Trouble {
+    /// Whether this write is one of `lose_at_turn`, which it then leaves.
+    pub(super) fn loses(&mut self, bytes: &[u8], offset: u64) -> bool {
+        let at = self.lose_at_turn.iter().position(|turn| Some(*turn) == Turn::of(bytes, offset));
+        at.map(|at| self.lose_at_turn.remove(at)).is_some()
+    }
+
     /// Whether the medium does not hold what it was told to.
     pub(super) fn lies(&self) -> bool {
         self.lose_writes > 0 || self.misdirect_writes > 0

@@ -108,7 +108,7 @@ struct Seen {
 }
 
 /// Publishes to a queue that keeps `most` messages.
-async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
+pub(super) async fn publish(host: Rc<ClientHost>, most: Option<u64>) {
     let Ok(client) = host.connect(Duration::from_secs(2)) else { return };
     let on_full = most.map(|_| OnFull::DropOldest);
     let settings = QueueSettings { max_length: most, on_full, ..QueueSettings::default() };

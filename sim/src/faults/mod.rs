@@ -15,6 +15,7 @@ mod ledger;
 mod network;
 mod process;
 mod raft;
+pub mod reuse;
 pub mod smoke;
 pub mod unanswered;
 

@@ -225,7 +225,7 @@ impl Files {
 /// Erases the first batch of a segment that is used again. If the next write is torn or lost, the segment
 /// would otherwise pass for the earlier one that it was.
 fn end_former_use(segment: &Segment) -> Result<(), Failure> {
-    if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] {
+    if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());
     }
     segment.erase(0).map_err(|e| failure(segment, &e))

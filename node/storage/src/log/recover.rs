@@ -220,7 +220,7 @@ impl Scan {
         }
         let last = self.segments.back().zip(self.ends.last()).map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
-        if self.dropped.is_none() && self.was_continued()? {
+        if self.dropped.is_none() && self.was_continued()? && !planted(Bug::ContinuationIgnored) {
             // If the disk lost the first writes of the next segment, that one passes for an earlier one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }

@@ -1,0 +1,89 @@
+//! Shows, on a world of its own, that a node notices when its disk has lost the first batch of a segment that
+//! is used again. Among the writes that a plan loses, this one is too rare.
+//!
+//! The log has two means against it: the erase before that batch, and the summary after it. A run loses one
+//! of them, too, so that all depends on the other.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_simpoint::Bug;
+
+use super::astray::until;
+use super::ill::publish;
+use crate::disk::{Loss, Turn};
+use crate::interpose;
+use crate::plan::Plan;
+use crate::probe::Points;
+use crate::world::{Cause, Ended, Phase, World, WorldOptions};
+
+/// A segment of a log of this bound holds several messages.
+const LOG_BYTES_MAX: u64 = 8 << 20;
+/// The log has been purged twice after so many entries, and uses its segments again.
+const ENTRIES_BEFORE: u64 = 400;
+
+/// Which write is lost besides the first batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lost {
+    /// The segment still begins as it did in its former use.
+    Erase,
+    /// The segment before it does not say that the log went on.
+    Summary,
+}
+
+/// What becomes of the node's next start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// It ends, and reports damage.
+    Refused,
+    /// It runs, without records that were acknowledged.
+    Shorter,
+    /// It runs with all records: nothing was lost.
+    Whole,
+}
+
+/// One node loses the writes, and then its power. `unseen`: the log lacks the means that is left.
+///
+/// # Errors
+/// If the run does not get that far.
+pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
+    let (besides, bug) = match lost {
+        Lost::Erase => (Turn::Erase, Bug::ContinuationIgnored),
+        Lost::Summary => (Turn::Summary, Bug::FormerUseStays),
+    };
+    interpose::arm(1).map_err(|e| e.to_string())?;
+    let mut plan = Plan::of_kinds(1, 1, &[], Duration::ZERO);
+    plan.raft.log_bytes_max = LOG_BYTES_MAX;
+    let mut world = World::new(&WorldOptions { rejoin: false, ..plan.world(dir, 1) });
+    let points = Points::new(1, false, unseen.then_some(bug), || 0, |_, _| {});
+    let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
+    let client = Rc::clone(&world.clients[0]);
+    world.clients[0].assign(move || publish(Rc::clone(&client), Some(4)));
+    world.start(0);
+    world.start_client(0);
+    until(&mut world, "segments are used again", |world| durable(world) >= ENTRIES_BEFORE)?;
+
+    let disk = world.nodes[0].medium();
+    disk.borrow_mut().trouble.lose_at_turn = vec![Turn::FirstBatch, besides];
+    until(&mut world, "the writes are lost", |_| disk.borrow().trouble.lose_at_turn.is_empty())?;
+    // A node cannot know of a last batch that is lost.
+    let acknowledged = durable(&world) + 2;
+    until(&mut world, "later batches", |world| durable(world) >= acknowledged)?;
+    world.kill_client(0);
+    world.crash(0, Loss::Unsynced);
+
+    world.start(0);
+    until(&mut world, "a start", |world| world.nodes[0].phase() != Phase::Starting)?;
+    match world.nodes[0].phase() {
+        Phase::Ended(Ended { cause: Cause::Damaged, .. }) => Ok(Start::Refused),
+        Phase::Running if durable(&world) < acknowledged => Ok(Start::Shorter),
+        Phase::Running => Ok(Start::Whole),
+        other => Err(format!("the node is {other:?}")),
+    }
+}
+
+/// The index of the last record that the node takes to be on its disk.
+fn durable(world: &World) -> u64 {
+    world.nodes[0].shard().and_then(|shard| shard.replica.log().durable()).map_or(0, |id| id.index)
+}
