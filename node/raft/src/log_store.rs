@@ -23,18 +23,24 @@ use crate::types::{
 
 /// Bytes that one request to a follower carries at most, and that one step of applying reads at most.
 pub(crate) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Bytes that a request carries at most if it does not continue the one before, or one entry. A new leader
+/// finds the end of each follower's log by a binary search with such requests. It commits nothing meanwhile,
+/// and reads their entries from the disk only for the follower to drop them.
+const PROBE_BYTES_MAX: u64 = 16 * 1024;
 
 /// The log of one shard, for openraft.
 #[derive(Clone)]
 pub struct LogStore {
     log: ShardLog,
     gate: Gate,
+    /// The index after the last entry that was read for replication. Each follower has a clone of its own.
+    sent_to: u64,
 }
 
 impl LogStore {
     /// Wraps the log of a shard. What cannot be read in it is said at the gate.
     pub fn new(log: ShardLog, gate: Gate) -> Self {
-        Self { log, gate }
+        Self { log, gate, sent_to: 0 }
     }
 
     /// The log behind it.
@@ -96,12 +102,15 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let bytes_max = self.read_bytes().min(if start == self.sent_to { u64::MAX } else { PROBE_BYTES_MAX });
         // Only replication reads through here, and its order may be older than the last purge: an error would
         // end the leader. Nothing is sent for it: `network.rs` ends the stream.
-        match self.log.read(start, end, self.read_bytes()) {
-            Err(quorate_storage::Error::Purged { .. }) => Ok(Vec::new()),
-            read => self.entries(read),
-        }
+        let entries = match self.log.read(start, end, bytes_max) {
+            Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
+            read => self.entries(read)?,
+        };
+        self.sent_to = start + entries.len() as u64;
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {

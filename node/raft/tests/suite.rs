@@ -114,19 +114,36 @@ fn openraft_accepts_the_storage() {
     runtime.block_on(Suite::test_all(OnDisk)).expect("openraft's suite");
 }
 
+fn id(index: u64) -> LogIdInStore {
+    LogIdInStore { term: 1, node: 1, index }
+}
+
+/// A log whose entries have so many bytes each.
+async fn with_ten_entries(bytes: usize) -> (Guard, LogStore) {
+    let (guard, store, _) = OnDisk.build().await.expect("a store");
+    let record = |index| Record { id: id(index), kind: Kind::Commands, payload: vec![0; bytes].into() };
+    let (done, durable) = tokio::sync::oneshot::channel();
+    let done = Box::new(|result| drop(done.send(result)));
+    store.shard_log().append((0..10).map(record).collect(), done).expect("it is taken");
+    durable.await.expect("an answer").expect("it is durable");
+    (guard, store)
+}
+
+#[tokio::test]
+async fn the_search_for_the_end_of_a_followers_log_reads_little() {
+    let (_guard, mut store) = with_ten_entries(100_000).await;
+    for (start, found, what) in [(4, 1, "a probe"), (2, 1, "another probe"), (3, 7, "what follows it")] {
+        let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
+        assert_eq!(entries.len(), found, "{what}");
+    }
+}
+
 /// The task that sends to a follower may still be at an order that is older than the last purge. Nothing to
 /// read is what openraft copes with; an error would end the leader.
 #[tokio::test]
 async fn what_was_purged_is_nothing_to_replicate() {
-    let (_guard, mut store, _) = OnDisk.build().await.expect("a store");
-    let id = |index| LogIdInStore { term: 1, node: 1, index };
-    let record = |index| Record { id: id(index), kind: Kind::Blank, payload: Default::default() };
-    let (done, durable) = tokio::sync::oneshot::channel();
-    let log = store.shard_log().clone();
-    log.append((0..10).map(record).collect(), Box::new(|result| drop(done.send(result))))
-        .expect("it is taken");
-    durable.await.expect("an answer").expect("it is durable");
-    log.purge(id(5)).expect("it is purged");
+    let (_guard, mut store) = with_ten_entries(1).await;
+    store.shard_log().purge(id(5)).expect("it is purged");
     for (start, found) in [(0, 0), (5, 0), (6, 4)] {
         let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
         assert_eq!(entries.len(), found, "from {start}");
