@@ -11,19 +11,9 @@ source "$bench/servers.sh"
 
 usage() { echo "usage: bench/alone.sh [--runs 3] [--seconds 5] [--backlog 1000000] [--idle 10000]"; }
 
-while (($#)); do
-    case $1 in
-    --runs | --seconds | --backlog | --idle)
-        [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || { usage >&2; exit 2; }
-        declare "${1#--}=$2"
-        shift 2
-        ;;
-    -h | --help) usage && exit 0 ;;
-    *) usage >&2 && exit 2 ;;
-    esac
-done
+read_numbers "runs seconds backlog idle" "$@"
 
-for tool in jq curl setsid xargs; do
+for tool in jq setsid xargs; do
     command -v "$tool" >/dev/null || { say "$tool is missing"; exit 1; }
 done
 [[ -z $(quorate_needs) ]] || { say "missing: $(quorate_needs)"; exit 1; }
@@ -83,9 +73,16 @@ applied() {
         jq -r "select(.name == \"n$1\") | .applied // empty"
 }
 
+# is_ready PORT: asks without starting a program, which would take longer than a tenth of a restart.
+is_ready() {
+    local status
+    { printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 && read -r -t 5 _ status _ <&3; } 3<>"/dev/tcp/127.0.0.1/$1" &&
+        [[ $status == 200 ]]
+} 2>/dev/null
+
 # restart ROLE: kills a node of this role and starts it again.
 restart() {
-    local role=$1 node port until began ready="" there now
+    local role=$1 node port until began there limit=$((SECONDS + 60))
     node=$(node_of_role "$role")
     port=$((quorate_port + 10 * (node - 1)))
     until=$(applied "$node")
@@ -93,17 +90,15 @@ restart() {
     wait_for 10 gone "$(<"$scratch/quorate/n$node.pid")"
     began=$(now_ms)
     quorate_node "$node"
-    while :; do
-        if [[ -z $ready ]] && curl -fsS -o /dev/null "http://127.0.0.1:$((port + 2))/readyz" 2>/dev/null; then
-            ready=$(($(now_ms) - began))
-        fi
-        there=$(applied "$node")
-        now=$(now_ms)
-        [[ -n $ready && ${there:-0} -ge $until ]] && break
-        ((now - began < 60000)) || { say "node $node is not back after a minute"; exit 1; }
+    until is_ready $((port + 2)); do
+        ((SECONDS < limit)) || { say "node $node is not ready after a minute"; exit 1; }
+        sleep 0.002
     done
-    echo "$ready" >>"$scratch/ready.$role"
-    echo $((now - began)) >>"$scratch/applied.$role"
+    echo $(($(now_ms) - began)) >>"$scratch/ready.$role"
+    until there=$(applied "$node") && ((${there:-0} >= until)); do
+        ((SECONDS < limit)) || { say "node $node has not caught up after a minute"; exit 1; }
+    done
+    echo $(($(now_ms) - began)) >>"$scratch/applied.$role"
 }
 
 # One restart says little: it depends on when the state was flushed, and on when the next heartbeat comes.
@@ -118,11 +113,6 @@ measure_restarts() {
         echo "| restart of the $role with that backlog, ms until it is ready | $(median <"$scratch/ready.$role") |"
         echo "| … ms until it has applied what was there | $(median <"$scratch/applied.$role") |"
     done
-}
-
-node_of_role() {
-    "$quorate" cluster status -o json --endpoint "$(quorate_endpoints)" |
-        jq -r "select(.role == \"$1\") | .name[1:]" | head -n 1
 }
 
 # The newest messages of one queue beside a consumer that starts at the oldest of another: 20,000 of them a second, which come from the disk.

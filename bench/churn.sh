@@ -11,17 +11,7 @@ source "$bench/servers.sh"
 
 usage() { echo "usage: bench/churn.sh [--rounds 12] [--seconds 300] [--rate 300] [--size 16384]"; }
 
-while (($#)); do
-    case $1 in
-    --rounds | --seconds | --rate | --size)
-        [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || { usage >&2; exit 2; }
-        declare "${1#--}=$2"
-        shift 2
-        ;;
-    -h | --help) usage && exit 0 ;;
-    *) usage >&2 && exit 2 ;;
-    esac
-done
+read_numbers "rounds seconds rate size" "$@"
 
 [[ -z $(quorate_needs) ]] || { say "missing: $(quorate_needs)"; exit 1; }
 scratch=$(mktemp -d "${TMPDIR:-/var/tmp}/quorate-churn.XXXXXX") || exit 1

@@ -178,5 +178,5 @@ for run in $(seq "$runs"); do
     done
 done
 about
-[[ -s $results ]] && jq -rs --arg peers "${present[*]}" -f "$bench/tables.jq" "$results"
+[[ -s $results ]] && jq -L "$bench" -rs --arg peers "${present[*]}" -f "$bench/tables.jq" "$results"
 say "raw figures: $results"

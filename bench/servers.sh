@@ -1,4 +1,4 @@
-# Starts and stops clusters of three nodes on loopback. Sourced by compare.sh, which sets $scratch, $quorate and $bench.
+# Starts and stops clusters of three nodes on loopback. Sourced by the other scripts, which set $scratch, $quorate and $bench.
 #
 # Every broker has three functions: NAME_needs prints what is missing, NAME_start makes a new cluster below
 # $scratch/NAME and waits until it serves, NAME_nodes prints the addresses for clients. Process ids of the servers are in
@@ -9,6 +9,18 @@
 readonly quorate_port=27400 rabbitmq_port=27500 nats_port=27600
 
 say() { printf '%s\n' "$*" >&2; }
+
+# read_numbers "NAME…" ARGUMENT…: sets the variable NAME for each `--NAME NUMBER`. The caller has a function `usage`.
+read_numbers() {
+    local names=$1
+    shift
+    while (($#)); do
+        [[ $1 != -h && $1 != --help ]] || { usage; exit 0; }
+        [[ $1 == --?* && " $names " == *" ${1#--} "* && ${2:-} =~ ^[1-9][0-9]*$ ]] || { usage >&2; exit 2; }
+        declare -g "${1#--}=$2"
+        shift 2
+    done
+}
 
 # spawn BROKER N COMMAND...: a process of its own session, so that an interrupt of the script reaches it through stop only.
 spawn() {
@@ -96,6 +108,11 @@ quorate_serves() {
 }
 
 quorate_endpoints() { quorate_nodes | sed 's|127|http://127|g'; }
+
+node_of_role() {
+    "$quorate" cluster status -o json --endpoint "$(quorate_endpoints)" |
+        jq -r "select(.role == \"$1\") | .name[1:]" | head -n 1
+}
 
 # --- RabbitMQ
 
