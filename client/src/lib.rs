@@ -70,6 +70,7 @@ mod copying;
 mod core;
 mod credentials;
 mod error;
+mod inbox;
 mod kv;
 mod message;
 mod moving;

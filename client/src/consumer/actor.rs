@@ -18,6 +18,7 @@ use super::shared::Shared;
 use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
+use crate::inbox::close_and_take;
 use crate::silence::{SILENCE, Silence};
 use crate::status::{Verdict, judge};
 
@@ -127,12 +128,12 @@ impl Actor {
                 End::Again { pause: true } => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
-                End::Fatal(error) => return self.end(&error, true),
-                End::Over => return self.end(&Error::Closed("consumer"), false),
+                End::Fatal(error) => return self.end(&error, true).await,
+                End::Over => return self.end(&Error::Closed("consumer"), false).await,
             }
             stream = match self.attach_again().await {
                 Ok(stream) => stream,
-                Err(error) => return self.end(&error, true),
+                Err(error) => return self.end(&error, true).await,
             };
         }
     }
@@ -338,11 +339,8 @@ impl Actor {
     }
 
     /// Answers everything that is left, and lets nothing more in.
-    fn end(mut self, error: &Error, told: bool) {
-        self.inbox.close();
-        while let Ok(command) = self.inbox.try_recv() {
-            self.taken.push(command);
-        }
+    async fn end(&mut self, error: &Error, told: bool) {
+        close_and_take(&mut self.inbox, &mut self.taken).await;
         self.todo.absorb(&mut self.taken, &mut self.opener.attach);
         self.todo.settles.fail(error, &self.shared);
         self.todo.wake();

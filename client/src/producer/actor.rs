@@ -20,6 +20,7 @@ use super::shared::Shared;
 use super::stream::{Opener, Stream};
 use crate::backoff::Backoff;
 use crate::error::{Error, Reason};
+use crate::inbox::close_and_take;
 use crate::silence::{SILENCE, Silence};
 use crate::status::{Verdict, judge, judge_refusal, refusal};
 
@@ -102,20 +103,20 @@ impl Actor {
         loop {
             let pause = match self.drive(stream).await {
                 End::Reopen { pause } => pause,
-                End::Fatal(error) => return self.fail(&error),
-                End::Closed => return self.fail(&Error::Closed("producer")),
+                End::Fatal(error) => return self.fail(&error).await,
+                End::Closed => return self.fail(&Error::Closed("producer")).await,
             };
             if pause {
                 tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
             }
             stream = match self.reopen().await {
                 Ok(stream) => stream,
-                Err(error) => return self.fail(&error),
+                Err(error) => return self.fail(&error).await,
             };
             if let Some(count) =
                 self.ledger.confirmed().checked_sub(stream.opened.last_seq).filter(|n| *n > 0)
             {
-                return self.fail(&Error::Lost { count });
+                return self.fail(&Error::Lost { count }).await;
             }
         }
     }
@@ -397,14 +398,11 @@ impl Actor {
     }
 
     /// Answers everything that is left, in order, and lets nothing more in.
-    fn fail(mut self, error: &Error) {
+    async fn fail(&mut self, error: &Error) {
         *self.shared.failed.lock() = Some(error.clone());
         self.shared.messages.close();
         self.shared.bytes.close();
-        self.inbox.close();
-        while let Ok(command) = self.inbox.try_recv() {
-            self.taken.push(command);
-        }
+        close_and_take(&mut self.inbox, &mut self.taken).await;
         self.absorb();
         self.ledger.fail(error);
         if let Some(closing) = self.closing.take() {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::mpsc;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::batch::{self, Buffer, Chain};
@@ -53,7 +54,10 @@ pub(crate) async fn run(mut writer: Writer) {
     let end = writer.serve().await;
     writer.core.stop(end.clone());
     writer.queue.close();
-    writer.take_arrived();
+    // Not `try_recv`: a job that the queue accepted before it was closed may still be on its way.
+    while let Some(job) = unconstrained(writer.queue.recv()).await {
+        writer.waiting.push_back(job);
+    }
     writer.waiting.drain(..).for_each(|job| job.finish(Err(end.clone())));
 }
 
