@@ -3,10 +3,11 @@
 use crate::architecture::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const FLOORS: [&str; 37] = [
+const FLOORS: [&str; 38] = [
     "random",
     "error",
     "codec",
+    "inbox",
     "silence",
     "backoff",
     "message",
