@@ -15,6 +15,7 @@ usage() {
 usage: [ROWS='ROW…'] bench/pair.sh PROGRAM… [--runs 5] [--seconds 5]
 
 Ratios are to the first program. The rows: $rows
+Only on request: transact transact-2000
 END
 }
 
@@ -36,7 +37,8 @@ work() {
     case $1 in
     one-in-flight | *-leader) echo publish --producers 1 --window 1 ;;
     pipeline-500 | pipeline-2000) echo pipeline --rate "${1#*-}" ;;
-    pipeline) echo pipeline ;;
+    pipeline | transact) echo "$1" ;;
+    transact-2000) echo transact --rate 2000 ;;
     publish-100) echo publish --producers 16 --size 100 ;;
     publish-1k | publish-16k) echo publish --producers 16 --size "${1//[^0-9]/}KiB" ;;
     drain) echo receive --producers 16 --messages $((200000 * $2)) ;;

@@ -104,6 +104,8 @@ fn a_disk_that_others_have_filled_is_waited_for() {
         cluster.node(index).start();
     }
     (0..3).for_each(|index| cluster.node(index).wait_ready());
+    let log = cluster.node(0).log_tail();
+    assert!(log.contains("the log is in memory (tmpfs)") && log.contains("no direct writes here"), "{log}");
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     volume.fill();
@@ -120,6 +122,21 @@ fn a_disk_that_others_have_filled_is_waited_for() {
     cluster.converge();
     let received = cluster.quorate(&["receive", "q", "--count", "1", "--body"]).ok();
     assert_eq!(received.stdout, "kept\n");
+}
+
+#[test]
+fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
+    let (Some(volume), Some(library)) = (SmallVolume::mount(96), Stall::build()) else { return };
+    let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
+    cluster.node(0).data_dir = volume.path().join("n1");
+    cluster.node(0).set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());
+    cluster.node(0).start();
+    cluster.node(0).wait_ready();
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["publish", "q", "kept"]).ok();
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_eq!(cluster.quorate(&["receive", "q", "--count", "1", "--body"]).ok().stdout, "kept\n");
 }
 
 /// P12: what a disk does not take stays with whoever sends it.

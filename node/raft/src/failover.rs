@@ -24,9 +24,11 @@ use crate::types::Vote;
 
 /// A connection that cannot be made within this is silence, not a refusal.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// After a broken connection or silence, the next connection is tried this much later. Sockets of a process
-/// that dies are closed one by one: its listener may accept once more.
+/// After silence, or a connection that broke within this, the next connection is tried this much later.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
+/// After a connection that had held, the next one is tried this much later. Sockets of a process that dies are
+/// closed one by one: its listener may accept once more.
+const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
 /// A host that does not answer, or a name that is not found, is tried again after twice as long each time, up
 /// to this: neither is the process that ended, and each try is a lookup and a connection.
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
@@ -92,9 +94,12 @@ async fn refused(transport: &dyn Transport, addr: &str) {
         match tokio::time::timeout(CONNECT_TIMEOUT, transport.connect(addr.to_owned())).await {
             Ok(Ok(_)) if buggify("raft/failover/doubt") => return,
             Ok(Ok(connection)) => {
+                let since = tokio::time::Instant::now();
                 until_broken(connection).await;
                 unreachable = RECONNECT_INTERVAL;
-                tokio::time::sleep(RECONNECT_INTERVAL).await;
+                let has_held = since.elapsed() > RECONNECT_INTERVAL;
+                tokio::time::sleep(if has_held { RECONNECT_INTERVAL_FIRST } else { RECONNECT_INTERVAL })
+                    .await;
             }
             Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused => return,
             Ok(Err(_)) | Err(_) => {

@@ -3,8 +3,10 @@
 //! One long append stream for each follower, a connection of its own for heartbeats and votes so that bulk
 //! data cannot delay them, another for snapshots.
 
+mod greeting;
 mod leash;
 mod notices;
+mod problem;
 mod send_snapshot;
 mod streams;
 mod wire_form;
@@ -34,8 +36,10 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use greeting::Greeting;
 use leash::leashed;
 use notices::with_next_entries;
+use problem::Problem;
 use streams::{StreamItem, is_of_purged, message_bytes, until_deposed, until_reset};
 use wire_form::{answer_from_wire, append_to_wire, incomplete, rpc_error};
 
@@ -160,18 +164,8 @@ pub struct Connection {
     peer: Peer,
     purpose: Purpose,
     client: PeerClient<Channel>,
-    told: Told,
-}
-
-/// What was said last of a peer that cannot be served: it is tried again many times a second, and said once.
-#[derive(Default)]
-struct Told(Option<String>);
-
-impl Told {
-    /// Whether this is another problem than the one before.
-    fn is_news(&mut self, problem: &str) -> bool {
-        self.0.replace(problem.to_owned()).is_none_or(|before| before != problem)
-    }
+    greeting: Greeting,
+    problem: Problem,
 }
 
 /// Hands out the connections.
@@ -181,19 +175,17 @@ impl Connections {
     fn connect(&self, target: u64, peer: &Peer, purpose: Purpose) -> Connection {
         // A connection outlives the replica for a moment, and must not hold its stores.
         let (shared, created_with) = (Arc::downgrade(&self.0), peer.clone());
-        let addr = Arc::new(move || match shared.upgrade() {
-            Some(shared) => shared.addr_of(target, &created_with),
-            None => created_with.peer_addr.clone(),
+        let (greeting, problem) = (Greeting::default(), Problem::default());
+        let connects = greeting.on_connect();
+        let addr = Arc::new(move || {
+            connects();
+            match shared.upgrade() {
+                Some(shared) => shared.addr_of(target, &created_with),
+                None => created_with.peer_addr.clone(),
+            }
         });
         let client = peers::client_of(&self.0.transport, addr);
-        Connection {
-            shared: self.0.clone(),
-            target,
-            peer: peer.clone(),
-            purpose,
-            client,
-            told: Told::default(),
-        }
+        Connection { shared: self.0.clone(), target, peer: peer.clone(), purpose, client, greeting, problem }
     }
 }
 
@@ -298,6 +290,26 @@ impl Connection {
         Unreachable::new(&AnyError::error(format!("the disk of {} takes nothing more", self.peer.name)))
     }
 
+    /// Makes sure who is at the other end.
+    async fn greet(&mut self, term: u64) -> Result<(), Unreachable<Types>> {
+        let (shared, peer) = (&self.shared, (self.target, &self.peer));
+        let me = (&shared.me, shared.gate.active());
+        match peers::hello(&mut self.client, me, peer, (shared.shard, term), &shared.confirmed).await {
+            Ok(place) => {
+                self.greeting.answered();
+                self.problem.clear();
+                shared.addresses.claim(self.target, &shared.written(self.target, &self.peer), place);
+                Ok(())
+            }
+            Err(e) => {
+                if !matches!(e, peers::HelloError::Silent { .. }) && self.problem.is_news(&e.to_string()) {
+                    tracing::error!("not replicating to {}, and trying on: {e}", self.peer.name);
+                }
+                Err(Unreachable::new(&e))
+            }
+        }
+    }
+
     /// Opens the replication stream after making sure who is at the other end.
     async fn open_stream<S>(&mut self, input: S) -> Result<BoxStream<'static, StreamItem>, RPCError<Types>>
     where
@@ -313,20 +325,8 @@ impl Connection {
         if tokio::time::timeout(STUCK_PATIENCE, self.until_sent_entries()).await.is_err() {
             return Err(RPCError::Unreachable(self.takes_nothing()));
         }
-        let me = (&shared.me, shared.gate.active());
-        let hello =
-            peers::hello(&mut self.client, me, (target, &self.peer), (shard, term), &shared.confirmed);
-        match hello.await {
-            Ok(place) => {
-                self.told = Told::default();
-                shared.addresses.claim(target, &shared.written(target, &self.peer), place);
-            }
-            Err(e) => {
-                if !matches!(e, peers::HelloError::Silent { .. }) && self.told.is_news(&e.to_string()) {
-                    tracing::error!("not replicating to {}, and trying on: {e}", self.peer.name);
-                }
-                return Err(RPCError::Unreachable(Unreachable::new(&e)));
-            }
+        if !self.greeting.is_fresh() {
+            self.greet(term).await?;
         }
         let mut route = self.route();
         let log = shared.log.clone();
@@ -338,6 +338,9 @@ impl Connection {
         let input = input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
         let (requests, leash) = leashed(input.map(move |request| append_to_wire(request, route.take())));
         let answers = self.client.append(requests).await.map_err(|s| rpc_error(&s))?.into_inner();
+        if !self.greeting.is_of_this_connection() {
+            return Err(incomplete("a stream on another connection than its hello"));
+        }
         let confirmed = shared.confirmed.clone();
         let answers = answers.map(move |answer| {
             if buggify("raft/network/break_stream") {
@@ -465,16 +468,6 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-
-    #[test]
-    fn a_problem_that_stays_is_said_once_and_said_again_when_it_comes_back() {
-        let mut told = Told::default();
-        let said: Vec<bool> =
-            ["empty", "empty", "empty", "back", "empty"].map(|what| told.is_news(what)).into();
-        assert_eq!(said, [true, false, false, true, true]);
-        told = Told::default();
-        assert!(told.is_news("empty"), "it was well in between");
-    }
 
     #[tokio::test]
     async fn whoever_voted_in_a_later_term_sends_no_more() {

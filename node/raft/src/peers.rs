@@ -35,7 +35,7 @@ const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that is opening its log is asked again for so long, and this often: it needs entries to be ready.
 const START_PATIENCE: Duration = Duration::from_millis(200);
-const START_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const START_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What an entry takes in a message besides its payload, in bytes.
 pub(crate) const ENTRY_HEAD_BYTES: usize = 64;

@@ -43,10 +43,13 @@ pub struct Volume {
     /// A block that a file has is written where it is. Elsewhere each write takes new blocks, so that what a
     /// file was given ahead does not help it when the volume is full.
     pub writes_in_place: bool,
+    /// It is a tmpfs: a sync saves nothing from a loss of power.
+    pub is_in_memory: bool,
 }
 
 /// File systems that write elsewhere: btrfs, ZFS, bcachefs.
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
+const TMPFS: u64 = 0x0102_1994;
 
 fn ask(path: &Path) -> rustix::io::Result<Volume> {
     let stat = rustix::fs::statvfs(path)?;
@@ -56,6 +59,7 @@ fn ask(path: &Path) -> rustix::io::Result<Volume> {
         total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
         is_read_only: stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
         writes_in_place: !COPY_ON_WRITE.contains(&magic),
+        is_in_memory: magic == TMPFS,
     })
 }
 

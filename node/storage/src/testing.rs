@@ -71,7 +71,7 @@ impl DiskRunner for Quick {
     }
 
     fn volume(&self, _path: &Path) -> Volume {
-        Volume { free_bytes: 47 << 30, total_bytes: 50 << 30, is_read_only: false, writes_in_place: true }
+        Volume { free_bytes: 47 << 30, total_bytes: 50 << 30, writes_in_place: true, ..Volume::default() }
     }
 }
 

@@ -60,6 +60,7 @@ impl Space {
             total_bytes: 2 * PLENTY_BYTES,
             is_read_only: false,
             writes_in_place: !self.thin,
+            is_in_memory: false,
         }
     }
 

@@ -53,6 +53,7 @@ impl Drop for SmallVolume {
 }
 
 /// A library that, loaded before libc, has every sync hang while a file exists, and every write that is one.
+/// With `NO_DIRECT` in the environment it refuses `O_DIRECT`, as tmpfs does before Linux 6.6.
 pub struct Stall {
     dir: TempDir,
 }
@@ -60,7 +61,9 @@ pub struct Stall {
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdlib.h>
 #include <unistd.h>
 static void stall(void) {
@@ -75,6 +78,16 @@ ssize_t pwrite64(int fd, const void *bytes, size_t len, off64_t at) {
     return next(fd, bytes, len, at);
 }
 int fsync(int fd) { static int (*next)(int); if (!next) next = dlsym(RTLD_NEXT, "fsync"); stall(); return next(fd); }
+int open64(const char *path, int flags, ...) {
+    static int (*next)(const char *, int, ...);
+    if (!next) next = dlsym(RTLD_NEXT, "open64");
+    if (flags & O_DIRECT && getenv("NO_DIRECT")) return errno = EINVAL, -1;
+    va_list rest;
+    va_start(rest, flags);
+    int mode = flags & O_CREAT || (flags & O_TMPFILE) == O_TMPFILE ? va_arg(rest, int) : 0;
+    va_end(rest);
+    return next(path, flags, mode);
+}
 "#;
 
 impl Stall {

@@ -7,7 +7,7 @@ use openraft::errors::{NetworkError, StreamingError, Timeout};
 use openraft::network::RPCTypes;
 use openraft::raft::SnapshotResponse;
 
-use super::{Connection, Told};
+use super::Connection;
 use crate::progress::{Progress, Stalled};
 use crate::snapshot::{self, NotSent};
 use crate::types::{LogId, Types};
@@ -39,14 +39,14 @@ impl Connection {
             snapshot::send(&shared.state, &mut self.client, route, vote, &progress, shared.snapshot_rate);
         match progress.watch(send).await {
             Ok(Ok(vote)) => {
-                self.told = Told::default();
+                self.problem.clear();
                 transfer.arrived();
                 shared.meters.sent_snapshot();
                 Ok(SnapshotResponse::new(vote))
             }
             Ok(Err(e)) => {
                 let is_refused = matches!(e, NotSent::Refused(_));
-                if is_refused && self.told.is_news(&e.to_string()) {
+                if is_refused && self.problem.is_news(&e.to_string()) {
                     tracing::warn!("no snapshot for {} yet: {e}", self.peer.name);
                 }
                 if is_refused {

@@ -91,7 +91,7 @@ impl DiskRunner for Runner {
 
     fn volume(&self, _path: &Path) -> Volume {
         let free_bytes = self.0.free_bytes.load(Ordering::SeqCst);
-        Volume { free_bytes, total_bytes: 2 * ROOMY, is_read_only: false, writes_in_place: false }
+        Volume { free_bytes, total_bytes: 2 * ROOMY, ..Volume::default() }
     }
 }
 

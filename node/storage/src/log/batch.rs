@@ -50,6 +50,15 @@ pub(crate) struct Chain {
     pub seed: u64,
 }
 
+/// The number of a batch, and the checksum of the one before.
+pub(crate) type Link = (u64, u64);
+
+impl Chain {
+    pub fn link(&self) -> Link {
+        (self.number, self.prev)
+    }
+}
+
 /// So many bytes a batch takes of its segment.
 pub(crate) fn blocks(heads: usize, record_bytes: u64) -> u64 {
     ((BATCH_HEADER_BYTES + heads * head::BYTES) as u64 + record_bytes).next_multiple_of(BLOCK)
@@ -149,6 +158,19 @@ pub(crate) struct Found {
     pub end: u64,
 }
 
+/// The first bytes of a batch.
+struct Header([u8; BATCH_HEADER_BYTES]);
+
+impl Header {
+    fn u32_at(&self, at: usize) -> u32 {
+        u32::from_le_bytes([self.0[at], self.0[at + 1], self.0[at + 2], self.0[at + 3]])
+    }
+
+    fn u64_at(&self, at: usize) -> u64 {
+        u64::from(self.u32_at(at)) | u64::from(self.u32_at(at + 4)) << 32
+    }
+}
+
 /// Reads a segment from its beginning to its end, a stretch at a time. It bypasses the page cache, which
 /// would read ahead into the payloads.
 pub(crate) struct Window<'a> {
@@ -195,25 +217,32 @@ impl<'a> Window<'a> {
         Ok(())
     }
 
+    /// What looks like the header of a batch there.
+    fn header(&mut self, at: u64) -> Result<Option<Header>, Error> {
+        let header = self.get(at, BATCH_HEADER_BYTES)?.and_then(|bytes| bytes.first_chunk());
+        Ok(header.filter(|bytes| bytes.starts_with(MAGIC)).map(|bytes| Header(*bytes)))
+    }
+
+    /// The number of the segment and the place of its first batch, as that batch's header has them. Nothing
+    /// of it is checked.
+    ///
+    /// # Errors
+    /// [`Error::Disk`].
+    pub fn claim(&mut self) -> Result<Option<(u32, Link)>, Error> {
+        Ok(self.header(0)?.map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
+    }
+
     /// The batch that begins there; `None` if there is none that is whole.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
     pub fn batch(&mut self, at: u64, seed: u64) -> Result<Option<Found>, Error> {
-        let Some(header) = self.get(at, BATCH_HEADER_BYTES)?.and_then(|h| h.first_chunk()) else {
-            return Ok(None);
-        };
-        let h: [u8; BATCH_HEADER_BYTES] = *header;
-        if h[..4] != *MAGIC {
-            return Ok(None);
-        }
-        let u32_at = |i: usize| u32::from_le_bytes([h[i], h[i + 1], h[i + 2], h[i + 3]]);
-        let u64_at = |i: usize| u64::from(u32_at(i)) | u64::from(u32_at(i + 4)) << 32;
+        let Some(h) = self.header(at)? else { return Ok(None) };
         let mut next = at + BATCH_HEADER_BYTES as u64;
-        let end = next + u64::from(u32_at(20));
-        let mut sum = XxHash3_64::oneshot_with_seed(seed, &h[..SUMMED]);
+        let end = next + u64::from(h.u32_at(20));
+        let mut sum = XxHash3_64::oneshot_with_seed(seed, &h.0[..SUMMED]);
         let mut rows = Vec::new();
-        for _ in 0..u32_at(12) {
+        for _ in 0..h.u32_at(12) {
             let row = self.get(next, head::BYTES)?.and_then(|row| row.first_chunk::<{ head::BYTES }>());
             let Some(row) = row.filter(|_| next < end) else { return Ok(None) };
             sum = XxHash3_64::oneshot_with_seed(sum, row);
@@ -221,19 +250,19 @@ impl<'a> Window<'a> {
             next += head::BYTES as u64;
         }
         let mut records = Vec::new();
-        for _ in 0..u32_at(16) {
+        for _ in 0..h.u32_at(16) {
             let Some(header) = self.get(next, HEADER_BYTES)?.filter(|_| next < end) else { return Ok(None) };
             sum = XxHash3_64::oneshot_with_seed(sum, header);
             let Some(header) = record::peek(header) else { return Ok(None) };
             let Some(bytes) = header.len.checked_add(HEADER_BYTES as u32) else { return Ok(None) };
-            let (segment, checksum) = (u32_at(8), header.checksum);
+            let (segment, checksum) = (h.u32_at(8), header.checksum);
             records.push((header, Place { segment, at: next as u32, bytes, checksum }));
             next += u64::from(bytes);
         }
-        if next != end || sum != u64_at(SUMMED) {
+        if next != end || sum != h.u64_at(SUMMED) {
             return Ok(None);
         }
-        let version = u16::from_le_bytes([h[4], h[5]]);
+        let version = u16::from_le_bytes([h.0[4], h.0[5]]);
         if version > VERSION {
             let what = format!("a batch in {}", self.segment.path().display());
             return Err(Error::NewerFormat { what, found: version, supported: VERSION });
@@ -241,9 +270,9 @@ impl<'a> Window<'a> {
         Ok(Some(Found {
             heads: rows.iter().map(Head::read).collect::<Result<_, _>>()?,
             records,
-            segment: u32_at(8),
-            number: u64_at(24),
-            prev: u64_at(32),
+            segment: h.u32_at(8),
+            number: h.u64_at(24),
+            prev: h.u64_at(32),
             checksum: sum,
             end: end.next_multiple_of(BLOCK),
         }))

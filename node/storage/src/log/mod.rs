@@ -28,6 +28,7 @@ mod segment;
 mod shard;
 mod shared;
 mod summary;
+mod survey;
 mod types;
 mod work;
 mod writer;
@@ -123,10 +124,7 @@ impl Log {
             writer.begin()?;
             dir.mark_voted()?;
         }
-        if core.live.read().last().is_some_and(|last| !last.is_direct()) {
-            let path = dir.log_path();
-            tracing::info!(path = %path.display(), "no direct writes here: the log goes through the page cache");
-        }
+        report_volume(&core, &dir.log_path());
         let writer = runner.run("quorate-log", Box::pin(writer::run(writer)));
         Ok(Log { core, jobs, writer: Arc::new(Mutex::new(Some(writer))) })
     }
@@ -163,4 +161,15 @@ impl Log {
 /// Of the checksums of all batches: nobody else has it, so that no payload passes for a batch.
 fn seed(identity: &Identity) -> u64 {
     XxHash3_64::oneshot_with_seed(identity.node_id, &[identity.cluster_id, identity.incarnation].concat())
+}
+
+/// Logs what the file system of the log at `path` lacks.
+fn report_volume(core: &Core, path: &std::path::Path) {
+    let path = path.display();
+    if core.room.look().is_in_memory {
+        tracing::warn!(%path, "the log is in memory (tmpfs): this node loses it when its machine stops");
+    }
+    if core.live.read().last().is_some_and(|last| !last.is_direct()) {
+        tracing::info!(%path, "no direct writes here: the log goes through the page cache");
+    }
 }

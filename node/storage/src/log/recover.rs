@@ -15,8 +15,9 @@ use super::head::Head;
 use super::index::Index;
 use super::live::Live;
 use super::record::{self, damaged};
-use super::segment::{self, Segment};
+use super::segment::Segment;
 use super::summary::{self, Summary};
+use super::survey::{Survey, survey};
 use super::types::ShardId;
 use crate::error::Error;
 
@@ -44,33 +45,23 @@ pub(crate) struct Recovered {
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
 pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
-    let (mut numbered, mut free, mut named) = (BTreeMap::new(), Vec::new(), 0);
-    for (name, path) in segment::list(dir)? {
-        named = named.max(name);
-        let segment = Arc::new(Segment::open(&path)?);
-        let Some(batch) = Window::new(&segment).batch(0, seed)? else {
-            free.push(segment);
-            continue;
-        };
-        if let Some((other, _)) = numbered.insert(batch.segment, (segment, (batch.number, batch.prev))) {
-            let what = format!("{} has the same place in the log", other.path().display());
-            return Err(Error::corrupt(path.display().to_string(), what));
-        }
-    }
+    let Survey { used: mut numbered, mut free, named } = survey(dir, seed)?;
     let last = numbered.last_key_value().map_or(0, |(number, _)| *number);
     let first = (0..=last).rev().take_while(|number| numbered.contains_key(number)).last().unwrap_or(last);
     let run = numbered.split_off(&first);
     let mut scan = Scan::new(seed);
     let mut run = run.into_iter().peekable();
-    while let Some((number, (segment, begins))) = run.next() {
-        let then = run.peek().map(|(_, (_, begins))| *begins);
-        if !scan.summary(number, &segment, begins, then)? {
-            scan.segment(number, segment)?;
+    while let Some((number, used)) = run.next() {
+        let follows = scan.first || used.begins == scan.chain.link();
+        let fits = follows && run.peek().is_some_and(|(_, then)| used.leads_to(then.begins));
+        match used.summary {
+            Some(summary) if fits => scan.summary(used.segment, summary),
+            _ => scan.segment(number, used.segment)?,
         }
     }
     let torn = scan.end()?;
     // What lies before the run was released.
-    let released: Vec<_> = numbered.into_values().map(|(segment, _)| segment).collect();
+    let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
     for (shard, shelf) in &mut scan.shards {
         check(*shard, shelf, &scan.segments, first)?;
@@ -113,23 +104,8 @@ impl Scan {
         }
     }
 
-    /// Takes a segment by its summary. False if it has none that fits what comes `then`: the number and the
-    /// predecessor of the next segment's first batch.
-    fn summary(
-        &mut self,
-        number: u32,
-        segment: &Arc<Segment>,
-        begins: (u64, u64),
-        then: Option<(u64, u64)>,
-    ) -> Result<bool, Error> {
-        if then.is_none() || !self.first && begins != (self.chain.number, self.chain.prev) {
-            return Ok(false);
-        }
-        let summary = summary::read(segment, number, self.chain.seed)?;
-        let fits = |summary: &Summary| Some((summary.next.number, summary.next.prev)) == then;
-        let Some(summary) = summary.filter(fits) else {
-            return Ok(false);
-        };
+    /// Takes a segment by its summary.
+    fn summary(&mut self, segment: Arc<Segment>, summary: Summary) {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
             self.count(before);
@@ -141,9 +117,8 @@ impl Scan {
             shelf.head = head;
         }
         self.chain = summary.next;
-        self.segments.push_back(Arc::clone(segment));
+        self.segments.push_back(segment);
         self.ends.push(summary.end);
-        Ok(true)
     }
 
     fn segment(&mut self, number: u32, segment: Arc<Segment>) -> Result<(), Error> {
@@ -152,7 +127,7 @@ impl Scan {
         while let Some(batch) =
             window.batch(at, self.chain.seed)?.filter(|batch| batch.segment == number || past)
         {
-            let follows = past || (batch.number, batch.prev) == (self.chain.number, self.chain.prev);
+            let follows = past || (batch.number, batch.prev) == self.chain.link();
             if !follows && at > 0 {
                 break; // it is what a segment that is used again had there
             }

@@ -29,7 +29,7 @@ impl DiskRunner for Small {
 
     fn volume(&self, _path: &Path) -> Volume {
         let free_bytes = self.0.load(Ordering::Relaxed);
-        Volume { free_bytes, total_bytes: 1 << 40, is_read_only: false, writes_in_place: true }
+        Volume { free_bytes, total_bytes: 1 << 40, writes_in_place: true, ..Volume::default() }
     }
 }
 

@@ -73,6 +73,35 @@ fn the_batches_of_a_full_segment_are_read_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
+/// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
+#[test]
+fn the_header_of_a_first_batch_is_believed_only_where_summaries_say_the_same() {
+    let tmp = tempfile::tempdir().unwrap();
+    runtime().block_on(write(tmp.path(), 0..50));
+    let all = read(tmp.path()).unwrap();
+    let with_flip = |name: &str, at: usize| {
+        let path = tmp.path().join("log").join(name);
+        let whole = fs::read(&path).unwrap();
+        let mut bytes = whole.clone();
+        bytes[at] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        let found = read(tmp.path());
+        fs::write(&path, whole).unwrap();
+        found
+    };
+    let (segment, number, prev, checksum) = (8, 24, 32, 40);
+    assert_eq!(with_flip("segment-2", checksum).unwrap(), all, "the batch is not checked");
+    for name in ["segment-1", "segment-4"] {
+        assert!(matches!(with_flip(name, checksum), Err(Error::Corrupt { .. })), "{name}");
+    }
+    for at in [segment, segment + 1, number, prev] {
+        for name in ["segment-2", "segment-3"] {
+            assert!(matches!(with_flip(name, at), Err(Error::Corrupt { .. })), "{name}, byte {at}");
+        }
+    }
+    assert_eq!(read(tmp.path()).unwrap(), all);
+}
+
 /// The node died before the summary was written, and the one of the file's former use is there.
 #[test]
 fn a_summary_of_the_past_does_not_count() {

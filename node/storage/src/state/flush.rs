@@ -65,6 +65,10 @@ pub(crate) async fn run(
         fresh.discard();
     }
     flusher.core.stop(Error::Closed);
+    // A receiver that is only dropped misses a job that another thread is just sending: its caller would wait
+    // for ever.
+    queue.close();
+    while queue.recv().await.is_some() {}
 }
 
 impl Flusher {

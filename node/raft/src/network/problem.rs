@@ -1,0 +1,31 @@
+//! A peer that cannot be served is tried again many times a second. Its problem is logged once.
+
+/// The problem that was logged last.
+#[derive(Default)]
+pub(super) struct Problem(Option<String>);
+
+impl Problem {
+    /// Whether this is another problem than the one before.
+    pub fn is_news(&mut self, problem: &str) -> bool {
+        self.0.replace(problem.to_owned()).is_none_or(|before| before != problem)
+    }
+
+    /// The peer was served.
+    pub fn clear(&mut self) {
+        self.0 = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_that_stays_is_said_once_and_said_again_when_it_comes_back() {
+        let mut problem = Problem::default();
+        let said = ["empty", "empty", "empty", "back", "empty"].map(|what| problem.is_news(what));
+        assert_eq!(said, [true, false, false, true, true]);
+        problem.clear();
+        assert!(problem.is_news("empty"), "it was well in between");
+    }
+}

@@ -1,0 +1,77 @@
+//! Which place in the log each segment has. Its first batch says so.
+//!
+//! The check of a batch takes a read for each of its long records. So the header of a first batch is believed
+//! without that where summaries, which have checksums, say the same: that of the segment before leads to it,
+//! and its own leads to the segment after. Such a batch was whole once. Damage in it is found when a record
+//! is read, as in the batches behind it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::batch::{Link, Window};
+use super::segment::{self, Segment};
+use super::summary::{self, Summary};
+use crate::error::Error;
+
+/// A segment that begins with a batch.
+pub(crate) struct Used {
+    pub segment: Arc<Segment>,
+    /// Where its first batch stands.
+    pub begins: Link,
+    /// It may be one of the segment's past.
+    pub summary: Option<Summary>,
+}
+
+impl Used {
+    /// Whether its summary ends where a segment `begins`.
+    pub fn leads_to(&self, begins: Link) -> bool {
+        self.summary.as_ref().is_some_and(|summary| summary.next.link() == begins)
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// By their numbers in the log.
+    pub used: BTreeMap<u32, Used>,
+    pub free: Vec<Arc<Segment>>,
+    /// The highest number of a file.
+    pub named: u64,
+}
+
+/// Opens the segments in `dir`.
+///
+/// # Errors
+/// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
+pub(crate) fn survey(dir: &Path, seed: u64) -> Result<Survey, Error> {
+    let (mut survey, mut claims) = (Survey::default(), Vec::new());
+    for (name, path) in segment::list(dir)? {
+        survey.named = survey.named.max(name);
+        let segment = Arc::new(Segment::open(&path)?);
+        match Window::new(&segment).claim()? {
+            Some((number, begins)) => {
+                let summary = summary::read(&segment, number, seed)?;
+                claims.push((number, Used { segment, begins, summary }));
+            }
+            None => survey.free.push(segment),
+        }
+    }
+    claims.sort_by_key(|(number, _)| *number);
+    let mut claims = claims.into_iter().peekable();
+    while let Some((number, used)) = claims.next() {
+        let before = number.checked_sub(1).and_then(|before| survey.used.get(&before));
+        let is_vouched = before.is_some_and(|before| before.leads_to(used.begins))
+            && claims.peek().is_some_and(|(_, after)| used.leads_to(after.begins));
+        if !is_vouched && Window::new(&used.segment).batch(0, seed)?.is_none() {
+            survey.free.push(used.segment);
+            continue;
+        }
+        let path = used.segment.path().display().to_string();
+        if let Some(other) = survey.used.insert(number, used) {
+            let what = format!("{} has the same place in the log", other.segment.path().display());
+            return Err(Error::corrupt(path, what));
+        }
+    }
+    Ok(survey)
+}
