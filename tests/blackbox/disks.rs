@@ -104,8 +104,6 @@ fn a_disk_that_others_have_filled_is_waited_for() {
         cluster.node(index).start();
     }
     (0..3).for_each(|index| cluster.node(index).wait_ready());
-    let log = cluster.node(0).log_tail();
-    assert!(log.contains("the log is in memory (tmpfs)") && log.contains("no direct writes here"), "{log}");
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     volume.fill();
@@ -132,6 +130,8 @@ fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
     cluster.node(0).set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());
     cluster.node(0).start();
     cluster.node(0).wait_ready();
+    let log = cluster.node(0).log_tail();
+    assert!(log.contains("the log is in memory (tmpfs)") && log.contains("no direct writes here"), "{log}");
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     cluster.kill(0);

@@ -26,8 +26,8 @@ use crate::types::Vote;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// After silence, or a connection that broke within this, the next connection is tried this much later.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(5);
-/// After a connection that had held, the next one is tried this much later. Sockets of a process that dies are
-/// closed one by one: its listener may accept once more.
+/// After a connection that had held, the next one is tried this much later. Sockets of a process that dies
+/// are closed one by one: its listener may accept once more.
 const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
 /// A host that does not answer, or a name that is not found, is tried again after twice as long each time, up
 /// to this: neither is the process that ended, and each try is a lookup and a connection.

@@ -1,8 +1,8 @@
 //! What a leader remembers of its last hello to a follower.
 //!
 //! A new leader searches the end of each follower's log with a dozen streams of one request, one after the
-//! other. One hello serves them all, as long as they use the connection that it used: the same process answers
-//! there.
+//! other. One hello serves them all, as long as they use the connection that it used: the same process
+//! answers there.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
