@@ -28,7 +28,7 @@ use crate::workload::{Workload, WorkloadPlan};
 use crate::world::World;
 
 /// So much longer clients work at most where they have done little.
-const WORK_ON_MAX: Duration = Duration::from_secs(30);
+const WORK_ON_MAX: Duration = Duration::from_secs(120);
 /// How often it is looked whether they have done enough.
 const WORK_ON_STEP: Duration = Duration::from_secs(5);
 /// After the heal, every node that may come back serves within this.
@@ -53,6 +53,8 @@ pub struct RunOptions {
     pub without: BTreeSet<usize>,
     /// Whether the sites in the product's code may be odd.
     pub odd: bool,
+    /// Whether [`Finished::excerpt`] is the whole history.
+    pub whole_history: bool,
     /// A bug that is planted in the product.
     pub bug: Option<Bug>,
     /// Where the disks are. Empty, and removed by the caller.
@@ -90,7 +92,7 @@ fn run_here(options: &RunOptions) -> Result<Finished, NotInterposed> {
     let started = interpose::real_now();
     let mut run = Run::new(options);
     let crashed = run.go().err();
-    let mut finished = run.finish(crashed);
+    let mut finished = run.finish(crashed, options.whole_history);
     finished.summary.figures.real_ms = (interpose::real_now() - started).as_millis() as u64;
     Ok(finished)
 }
@@ -205,6 +207,8 @@ impl Run {
         {
             let next = self.world.elapsed() + WORK_ON_STEP;
             while self.world.elapsed() < next {
+                // A node may still end of an earlier fault, and must be started again.
+                self.faults.step(&mut self.world, &self.history);
                 self.workload.step(&mut self.world);
                 self.step()?;
             }
@@ -311,7 +315,7 @@ impl Run {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    fn finish(mut self, stop: Option<Stop>) -> Finished {
+    fn finish(mut self, stop: Option<Stop>, whole_history: bool) -> Finished {
         let simulated = self.world.elapsed();
         let data = self.data_hash();
         let mut violations = self.checker.borrow().violations().to_vec();
@@ -334,7 +338,10 @@ impl Run {
             summary.reason = Some(why);
         }
         let around = violations.first().map_or(simulated, |violation| violation.at);
-        let excerpt = self.history.look(|events| excerpt(events, around));
+        let excerpt = self.history.look(|events| {
+            let shown = if whole_history { events } else { excerpt(events, around) };
+            shown.iter().map(ToString::to_string).collect()
+        });
         Finished { summary, plan: self.plan.to_string(), violations, excerpt }
     }
 
@@ -394,9 +401,9 @@ fn sum(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Counts {
 }
 
 /// The events before and a few after a moment.
-fn excerpt(events: &[Event], at: Duration) -> Vec<String> {
+fn excerpt(events: &[Event], at: Duration) -> &[Event] {
     let after = events.partition_point(|event| event.at <= at);
     let to = (after + SHOWN_EVENTS / 4).min(events.len());
     let from = to.saturating_sub(SHOWN_EVENTS);
-    events[from..to].iter().map(ToString::to_string).collect()
+    &events[from..to]
 }

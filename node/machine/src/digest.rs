@@ -30,6 +30,9 @@ pub(crate) struct Digested<'a, S> {
     undo: Option<Undo>,
 }
 
+/// Whether a write looks if the row is what its caller says: that costs too much in production.
+const CHECKS_WRITES: bool = cfg!(debug_assertions) || quorate_simpoint::SIMULATED;
+
 /// How many chunks are remembered.
 const MEMOS_MAX: usize = 4;
 
@@ -129,8 +132,8 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Sets a row that is known to be absent.
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
-        // A look that costs too much in production. A row that cannot be read is the store's to report.
-        if cfg!(debug_assertions) && matches!(self.store.get(key), Ok(Some(_))) {
+        // A row that cannot be read is the store's to report.
+        if CHECKS_WRITES && matches!(self.store.get(key), Ok(Some(_))) {
             return Err(contradiction("is there already", key));
         }
         self.replace(key, None, value)
@@ -146,7 +149,7 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Removes a row whose value is known.
     pub(crate) fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
-        if cfg!(debug_assertions) && self.store.get(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
+        if CHECKS_WRITES && self.store.get(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
             return Err(contradiction("is not what it was", key));
         }
         self.subtract(key, old);

@@ -25,6 +25,10 @@ pub use holding::{Component, Holding};
 #[cfg(feature = "simulation")]
 pub use probe::{Probe, Scope, install};
 
+/// Whether this is a build for the simulator. Work that costs simulated time must not depend on the build's
+/// profile, or a seed takes another course in each.
+pub const SIMULATED: bool = cfg!(feature = "simulation");
+
 /// An entry that a node has applied.
 #[derive(Clone, Copy)]
 pub struct Applied<'a> {

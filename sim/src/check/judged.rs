@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::past::Past;
-use crate::history::{Answer, Event, What};
+use crate::history::{Answer, Call, Event};
 use crate::summary::Counts;
 
 /// Whoever works for so long has something to be judged by.
@@ -11,18 +11,19 @@ const WORKED_MIN: Duration = Duration::from_secs(60);
 /// Then at least so many writes, reads and deliveries were held against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
 
-/// Whether clients that worked for so long have done little: half of it could be without a witness.
+/// Whether clients that worked for so long have done little. Only answers that always have a witness count.
 pub(crate) fn is_little(events: &[Event], worked: Duration) -> bool {
-    let mut counts = [0; 3];
-    for event in events {
-        let of = match &event.what {
-            What::Return(_, Answer::Done | Answer::Created(_) | Answer::Receipt { .. }) => 0,
-            What::Return(_, Answer::Refused(_) | Answer::NotDone(_) | Answer::Unknown(_)) => continue,
-            What::Return(..) => 1,
-            What::Delivered { .. } => 2,
-            _ => continue,
-        };
-        counts[of] += 1;
+    let past = Past::of(events);
+    let mut counts = [0, 0, past.deliveries.len() as u64];
+    for op in past.ops.values() {
+        let Some((_, _, answer)) = op.returned else { continue };
+        match (op.call, answer) {
+            (Call::Publish { .. }, Answer::Receipt { .. })
+            | (Call::Settle { .. }, Answer::Done)
+            | (_, Answer::Transacted { .. }) => counts[0] += 1,
+            (_, Answer::Stat(_) | Answer::Peeked(_) | Answer::Kv(_) | Answer::Listed(_)) => counts[1] += 1,
+            _ => {}
+        }
     }
     worked >= WORKED_MIN && FLOORS.iter().zip(counts).any(|((_, floor), count)| count < 2 * floor)
 }
@@ -150,6 +151,24 @@ mod tests {
     fn who_worked_for_a_moment_need_not_have_done_much() {
         let little = Judged { writes: 0, deliveries: 0, reads: 1, ..judged() };
         assert_eq!(little.shortfall(Duration::from_secs(5)), None);
+    }
+
+    #[test]
+    fn only_answers_with_a_witness_end_the_work() {
+        let mut story = Story::default();
+        for n in 1..=20 {
+            story.published(1, n, n);
+            story.delivered(5, n, n, 1, n);
+            story.acked(5, n, n);
+            story.did(
+                1,
+                Call::OpenProducer { session: "s".into(), ttl_ms: 0 },
+                Answer::Opened { last_seq: n },
+            );
+        }
+        assert!(is_little(&story.events, MINUTE), "nothing was read");
+        (0..10).for_each(|_| story.empty(20));
+        assert!(!is_little(&story.events, MINUTE));
     }
 
     #[test]

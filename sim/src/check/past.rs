@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_client::QueueStat;
+use quorate_client::{MessageState, QueueStat};
 
 use crate::history::{Acked, Answer, Call, Event, How, OpId, Sent, What, Who, is_keyed};
 
@@ -104,6 +104,10 @@ pub(super) struct QueuePast<'a> {
     pub(super) stats: Vec<(Op<'a>, &'a QueueStat)>,
     /// When consumers ended their sessions in good order: place among the events, and who.
     pub(super) detached: Vec<(usize, Who)>,
+    /// Messages that a peek has shown as parked: place of its answer among the events, and position.
+    pub(super) parked: Vec<(usize, u64)>,
+    /// When calls began that redrive parked messages: places among the events, in order.
+    pub(super) redrives: Vec<usize>,
 }
 
 impl QueuePast<'_> {
@@ -181,6 +185,11 @@ impl<'a> Past<'a> {
         let mut queues: BTreeMap<&'a str, QueuePast<'a>> = BTreeMap::new();
         for op in self.ops.values() {
             self.transacted(op, &mut queues);
+            if let Call::Manage { queue, verb: "unpark" } = op.call
+                && let Some(queue) = queues.get_mut(queue.as_str())
+            {
+                queue.redrives.push(op.invoked);
+            }
             let Some(name) = queue_of(op.call) else { continue };
             let queue = named(&mut queues, name);
             match (op.call, op.returned) {
@@ -193,6 +202,10 @@ impl<'a> Past<'a> {
                 }
                 (Call::CreateQueue { total, .. }, Some((_, _, Answer::Created(_)))) => queue.total = *total,
                 (Call::Stat { .. }, Some((_, _, Answer::Stat(stat)))) => queue.stats.push((op.clone(), stat)),
+                (Call::Peek { .. }, Some((place, _, Answer::Peeked(peeked)))) => {
+                    let parked = peeked.messages.iter().filter(|row| row.state == MessageState::Parked);
+                    queue.parked.extend(parked.map(|row| (place, row.position)));
+                }
                 (Call::Detach { .. }, Some((place, _, Answer::Done))) => {
                     queue.detached.push((place, op.who));
                 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{CreatedQueue, QueueStat};
+use quorate_client::{CreatedQueue, MessageState, Meta, Peeked, PeekedMessage, QueueStat};
 use quorate_machine::command::{Batch, Command, Verb};
 use quorate_machine::message::Message;
 use quorate_machine::reply::Outcome;
@@ -101,6 +101,30 @@ impl Story {
 
     pub(super) fn acked(&mut self, actor: u32, position: u64, token: u64) {
         self.settled(actor, position, token, How::Ack, Answer::Done);
+    }
+
+    /// A peek shows it as parked.
+    pub(super) fn parked(&mut self, position: u64) {
+        let message = PeekedMessage {
+            position,
+            state: MessageState::Parked,
+            with_key: false,
+            attempt: 1,
+            published_at_ms: 0,
+            token: None,
+            consumer: String::new(),
+            due_at_ms: None,
+            meta: Meta::default(),
+            content_type: String::new(),
+            body: Bytes::new(),
+            failures: Vec::new(),
+        };
+        let call = Call::Peek { queue: self.queue.into(), from: 0, count: 0, state: None };
+        self.did(9, call, Answer::Peeked(Peeked { messages: vec![message], ..Peeked::default() }));
+    }
+
+    pub(super) fn redriven(&mut self) {
+        self.did(9, Call::Manage { queue: self.queue.into(), verb: "unpark" }, Answer::Done);
     }
 
     pub(super) fn stat(&mut self, stat: QueueStat) {

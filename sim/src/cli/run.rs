@@ -31,6 +31,9 @@ pub(super) struct Args {
     /// Prints everything that happens
     #[arg(long)]
     trace: bool,
+    /// Prints every call and answer of the clients, at the end
+    #[arg(long)]
+    history: bool,
     /// Prints the plan and ends
     #[arg(long)]
     plan: bool,
@@ -56,6 +59,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         seconds: args.seconds,
         without: args.without.iter().copied().collect::<BTreeSet<_>>(),
         odd: !args.calm,
+        whole_history: args.history,
         bug: args.plant,
         dir: dir.clone(),
     };
@@ -80,9 +84,9 @@ pub(super) fn run(args: Args) -> ExitCode {
 
 fn report(args: &Args, finished: &Finished) {
     let summary = &finished.summary;
-    if !finished.violations.is_empty() || summary.reason.is_some() {
+    if args.history || !finished.violations.is_empty() || summary.reason.is_some() {
         println!("{}", finished.plan);
-        println!("the history around it:");
+        println!("{}", if args.history { "the history:" } else { "the history around it:" });
         finished.excerpt.iter().for_each(|line| println!("  {line}"));
         finished.violations.iter().for_each(|violation| println!("{violation}"));
     }

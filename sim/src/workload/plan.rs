@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_machine::limits::DEATHS_MIN;
+
 use crate::seed::Rng;
 
 /// The longest that a producer session may be remembered: no clock that jumps lets it be forgotten.
@@ -189,6 +191,8 @@ pub(crate) struct WorkloadPlan {
     pub(crate) queues: Vec<QueuePlan>,
     pub(crate) hosts: Vec<HostPlan>,
     pub(crate) actors: Vec<ActorPlan>,
+    /// So many consumers in a row may die with a message before it is parked; `None` means the default.
+    pub(crate) max_deaths: Option<u32>,
 }
 
 impl WorkloadPlan {
@@ -232,8 +236,18 @@ impl WorkloadPlan {
         actors.extend(some_users(&mut rng.fork(), hosts.len()));
         actors.extend(some_scheduling(&mut rng.fork(), hosts.len()));
         actors.extend(some_copying(&mut rng.fork(), hosts.len()));
-        WorkloadPlan { seed, queues, hosts, actors }
+        let max_deaths = rng.fork().percent(50).then_some(DEATHS_MIN);
+        if !actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))) {
+            actors.push(some_reader(&mut rng.fork(), hosts.len()));
+        }
+        WorkloadPlan { seed, queues, hosts, actors, max_deaths }
     }
+}
+
+/// A run without reads cannot be judged.
+fn some_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
+    let role = Role::Reader(ReaderPlan { every_ms: spread(rng, 1000, 3000) });
+    ActorPlan { host: rng.below(hosts as u64) as usize, timeout: Duration::from_secs(5), quiet: None, role }
 }
 
 /// In some runs, a few that delete queues under each other's hands and make them again.
@@ -423,6 +437,7 @@ mod tests {
             assert!((1..=4).contains(&plan.queues.len()) && (1..=4).contains(&plan.hosts.len()));
             assert!(plan.queues.iter().all(|q| (100..=30_000).contains(&q.lease_ms)));
             assert!(plan.queues.iter().all(|q| q.backoff_ms.0 <= q.backoff_ms.1 && q.backoff_ms.1 <= 10_000));
+            assert!(plan.actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))));
             for actor in &plan.actors {
                 assert!(actor.host < plan.hosts.len());
                 match &actor.role {

@@ -1,8 +1,10 @@
 //! B8: the attempt is the number of failures so far, plus one. A failure ends a lease, so between two leases
 //! of a message it grows by no more than the leases there can have been; a release counts none, a retry one.
+//! The count begins again when a parked message is redriven.
 
 use std::collections::BTreeMap;
 
+use super::parked::Parked;
 use super::tokens::Tokens;
 use crate::check::past::{Delivery, Fate, QueuePast};
 use crate::check::report::Report;
@@ -11,7 +13,7 @@ use crate::history::How;
 const CHECK: &str = "B8-attempts";
 
 pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
-    let tokens = Tokens::of(queue);
+    let (tokens, parked) = (Tokens::of(queue), Parked::of(queue));
     let ends: BTreeMap<(u64, u64), How> = queue
         .settles
         .iter()
@@ -26,6 +28,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let (low, high) = match last {
             None => (1, 1 + tokens.unseen(0, delivery.token)),
             Some(last) if last.token == delivery.token => (u64::from(last.attempt), u64::from(last.attempt)),
+            Some(last) if parked.ends_with(delivery.position, delivery.token) => {
+                (1, 1 + tokens.unseen(last.token, delivery.token))
+            }
             Some(last) => {
                 let unseen = tokens.unseen(last.token, delivery.token);
                 let (low, high) = match ends.get(&(last.position, last.token)) {
@@ -72,6 +77,21 @@ mod tests {
         story.delivered(5, 1, 3, 2, 7);
         story.delivered(6, 1, 5, 4, 7); // token 4 was its too, and nobody saw it
         assert_eq!(story.found(check), Vec::<String>::new());
+    }
+
+    #[test]
+    fn the_count_begins_again_only_when_a_parked_message_is_redriven() {
+        let cases = [(true, true, 1, 0), (true, true, 2, 1), (true, false, 1, 1), (false, true, 1, 1)];
+        for (parked, redriven, attempt, found) in cases {
+            let mut story = Story::default();
+            story.delivered(5, 1, 2, 2, 7);
+            story.parked(if parked { 1 } else { 9 });
+            if redriven {
+                story.redriven();
+            }
+            story.delivered(5, 1, 3, attempt, 7);
+            assert_eq!(story.found(check).len(), found, "{parked} {redriven} {attempt}");
+        }
     }
 
     #[test]

@@ -27,6 +27,7 @@ mod holder;
 mod keys;
 mod loss;
 mod order;
+mod parked;
 mod phantom;
 mod positions;
 mod settled;

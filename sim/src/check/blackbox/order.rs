@@ -1,9 +1,10 @@
-//! B9: with order `total` a message is leased only when every earlier one is done, or leased to the same
-//! consumer. So whoever is handed a message was handed every earlier one before, but for those that somebody
-//! had asked to have done.
+//! B9: with order `total` a message is leased only when every earlier one is done, parked, or leased to the
+//! same consumer. So whoever is handed a message was handed every earlier one before, but for those that
+//! somebody had asked to have done, and those that were parked then.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::parked::Parked;
 use crate::check::past::{Fate, QueuePast};
 use crate::check::report::Report;
 use crate::history::{How, Who};
@@ -50,7 +51,7 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     events.extend(queue.detached.iter().map(|(place, who)| (*place, Seen::Detached(*who))));
     events.sort_by_key(|(place, _)| *place);
 
-    let mut acked = Covered::default();
+    let (mut acked, parked) = (Covered::default(), Parked::of(queue));
     // What each consumer was handed, and up to where it or the acks leave no gap.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {
@@ -68,17 +69,15 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let (mine, without_gap) = handed.entry(delivery.who).or_default();
         mine.add(delivery.position);
         *without_gap = (*without_gap).max(acked.up_to).max(mine.up_to);
-        while mine.has(*without_gap + 1) || acked.has(*without_gap + 1) {
+        let is_covered = |position| mine.has(position) || acked.has(position);
+        while is_covered(*without_gap + 1) {
             *without_gap += 1;
         }
-        if *without_gap < delivery.position {
+        let is_due = |position: &u64| !is_covered(*position) && !parked.at(*position, delivery.token);
+        if let Some(earlier) = (*without_gap + 1..delivery.position).find(is_due) {
             let what = format!(
-                "{} {} (token {}) came to {:?} before {}, which nobody had asked to have done",
-                queue.name,
-                delivery.position,
-                delivery.token,
-                delivery.who,
-                *without_gap + 1
+                "{} {} (token {}) came to {:?} before {earlier}, which nobody had asked to have done",
+                queue.name, delivery.position, delivery.token, delivery.who
             );
             report.safety("P3", CHECK, delivery.at, what);
         }
@@ -122,6 +121,27 @@ mod tests {
             story.delivered(6, 4, 5, 1, 4); // 2 is still with the other
             assert_eq!(story.found(check).len(), usize::from(total));
         }
+    }
+
+    #[test]
+    fn a_parked_message_holds_up_nothing_until_it_is_redriven() {
+        let mut story = story(true);
+        story.delivered(6, 4, 5, 1, 4);
+        story.parked(2);
+        story.redriven();
+        story.delivered(7, 2, 6, 1, 2);
+        assert_eq!(story.found(check), Vec::<String>::new());
+        story.delivered(6, 5, 7, 1, 5);
+        assert!(story.found(check)[0].contains("before 2"));
+    }
+
+    #[test]
+    fn a_message_that_is_parked_later_is_no_excuse() {
+        let mut story = story(true);
+        story.delivered(6, 4, 5, 1, 4);
+        story.delivered(7, 2, 6, 1, 2);
+        story.parked(2);
+        assert!(story.found(check)[0].contains("before 2"));
     }
 
     #[test]

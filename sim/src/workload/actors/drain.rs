@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_client::Selector;
+use quorate_client::{MessageState, Peek, Selector};
 
 use super::everything::is_everything;
 use super::{Without, fill, next};
 use crate::workload::cx::Cx;
 use crate::workload::settle::settled;
-use crate::workload::verbs::{ack, attach, delete_queue, detach, list_queues, stat, unpark};
+use crate::workload::verbs::{ack, attach, delete_queue, detach, list_queues, peek, stat, unpark};
 
 const CREDIT: u32 = 200;
 const SESSION_TIMEOUT_MS: u64 = 10_000;
@@ -52,9 +52,7 @@ async fn empty(cx: &Cx, queue: &str) {
             Err(Without::Nothing) => match stat::call(cx, queue).await {
                 Ok(stat) if stat.length == 0 => break,
                 // Too many consumers in a row died with them in hand, and nobody else takes them.
-                Ok(stat) if stat.parked > 0 => {
-                    drop(unpark::call(cx, queue, "default", &Selector::default(), (true, 0)).await);
-                }
+                Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
                 Err(_) => return,
             },
@@ -62,6 +60,16 @@ async fn empty(cx: &Cx, queue: &str) {
         }
     }
     let _ = detach::call(cx, queue, consumer).await; // the history has it
+}
+
+/// Redrives only messages that it has seen parked: the checks know them from the peek in the history.
+async fn redrive(cx: &Cx, queue: &str) {
+    let parked = Peek { state: Some(MessageState::Parked), count: HANDFUL as u32, ..Peek::default() };
+    let Ok(peeked) = peek::call(cx, queue, parked).await else { return };
+    for position in peeked.messages.iter().map(|message| message.position) {
+        let which = Selector { from_position: position, to_position: position, ..Selector::default() };
+        let _ = unpark::call(cx, queue, "default", &which, (true, 0)).await; // the next stat tells
+    }
 }
 
 async fn all_empty(cx: &Cx, queues: &[String]) -> bool {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_client::{DeliveryOrder, SubscriptionSettings};
+use quorate_machine::limits::DEATHS_MAX;
 
 use crate::history::{Answer, Call, is_keyed};
 use crate::seed::Rng;
@@ -39,6 +40,8 @@ pub(crate) async fn call(cx: &Cx, queue: &QueuePlan) -> Result<(), Answer> {
         },
         lease: given(queue.lease_ms),
         backoff: given(queue.backoff_ms.0).zip(given(queue.backoff_ms.1)),
+        // Queues of order `key` are deleted during a run, before a peek can show the checks what was parked.
+        max_deaths: if is_keyed(&queue.name) { Some(DEATHS_MAX) } else { cx.shared.plan.max_deaths },
         ..SubscriptionSettings::default()
     };
     let queues = cx.client.queues();

@@ -1,0 +1,41 @@
+//! When messages were parked. No client of these queues parks one, but too many consumers in a row may die
+//! with it in hand. A parked message holds up no later one, and its attempts begin again when it is redriven.
+//!
+//! Only a message that a peek has shown as parked counts, and only between its last lease before the redrive
+//! and its first lease after it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::check::past::QueuePast;
+
+/// By position: from the token of the last lease before it was parked to that of the next one.
+pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
+
+impl Parked {
+    pub(super) fn of(queue: &QueuePast<'_>) -> Self {
+        let mut spells: BTreeMap<u64, Vec<Range<u64>>> = BTreeMap::new();
+        for (seen, position) in &queue.parked {
+            let redriven = queue.redrives.iter().copied().find(|place| place > seen).unwrap_or(usize::MAX);
+            let leases = || queue.deliveries.iter().filter(|row| row.position == *position);
+            let last = leases().filter(|row| row.event < redriven).map(|row| row.token).max();
+            let next = leases().filter(|row| row.event > redriven).map(|row| row.token).min();
+            spells.entry(*position).or_default().push(last.unwrap_or(0)..next.unwrap_or(u64::MAX));
+        }
+        Parked(spells)
+    }
+
+    /// Whether a message may have been parked when another one was leased under this token.
+    pub(super) fn at(&self, position: u64, token: u64) -> bool {
+        self.spells(position).any(|spell| spell.contains(&token))
+    }
+
+    /// Whether this is the first lease of a message that was seen after its redrive.
+    pub(super) fn ends_with(&self, position: u64, token: u64) -> bool {
+        self.spells(position).any(|spell| spell.end == token)
+    }
+
+    fn spells(&self, position: u64) -> impl Iterator<Item = &Range<u64>> {
+        self.0.get(&position).into_iter().flatten()
+    }
+}
