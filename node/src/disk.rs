@@ -24,9 +24,12 @@ const STATE_RESERVE_PARTS: u64 = 4;
 
 pub(crate) fn log_options(config: &Config, parts: &Components) -> LogOptions {
     let defaults = LogOptions::default();
+    let log_bytes = config.raft.log_bytes_max.min(config.map_bytes_max / 4);
+    let segment = SegmentSize::of(log_bytes);
     LogOptions {
         max_bytes: config.map_bytes_max,
-        segment: SegmentSize::of(config.raft.log_bytes_max.min(config.map_bytes_max / 4)),
+        segment,
+        steady_bytes: segment.steady_bytes(log_bytes),
         batch_bytes: defaults.batch_bytes.min(config.map_bytes_max / MAP_PARTS),
         queue_bytes: config.log_queue_bytes,
         reserve_bytes: config.disk_reserve_bytes,

@@ -24,6 +24,8 @@ const PARTS: u64 = 8;
 /// The files of a log at its bound are longer than that: by the purged part of the first segment, the rest of
 /// the last one, the one that is kept ready, and what arrives until the purge.
 const BEYOND_SEGMENTS: u64 = 4;
+/// Segments that are not needed yet take at most one part in so many of what the volume has left.
+const VOLUME_PARTS: u64 = 16;
 /// So much of the last segment is left for what makes room, where there is no other.
 const KEPT_BYTES: u64 = 256 << 10;
 /// A batch that is longer takes no notice of what the file system writes besides.
@@ -48,6 +50,11 @@ impl SegmentSize {
             max_bytes: at_most(log_bytes / 8, 32 << 20),
         }
     }
+
+    /// What the files of a log take that is purged whenever it holds so many bytes.
+    pub fn steady_bytes(self, log_bytes: u64) -> u64 {
+        log_bytes.saturating_add(BEYOND_SEGMENTS * self.max_bytes)
+    }
 }
 
 /// See the module.
@@ -62,9 +69,18 @@ pub(crate) struct Files {
     pub size: SegmentSize,
     /// Where a batch begins that does not count: a crash tore it, or the volume refused a part of it.
     pub torn: Option<(Arc<Segment>, u64)>,
+    /// See [`LogOptions::steady_bytes`](super::LogOptions::steady_bytes).
+    pub steady_bytes: u64,
+    /// So many segments are still to be made until the files have that size.
+    pub lacking: u64,
 }
 
 impl Files {
+    /// Without any segment.
+    pub fn new(dir: PathBuf, live: Arc<RwLock<Live>>, room: Arc<LogRoom>, size: SegmentSize) -> Files {
+        Files { dir, live, room, size, free: Vec::new(), named: 0, torn: None, steady_bytes: 0, lacking: 0 }
+    }
+
     /// Sees to it that so many bytes fit behind what is written, and the segment's summary behind them. What
     /// `frees` some may take what is kept for it.
     pub fn place(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
@@ -152,24 +168,35 @@ impl Files {
         }
         self.free.extend(released);
         let most = self.free_bytes_max();
-        while self.free.len() > 2 && self.free.iter().map(|free| free.len).sum::<u64>() > most {
+        while self.free.len() > 2 && self.free_bytes() > most {
             self.free.remove(0).remove()?;
         }
+        // How far the log passes its bound differs from purge to purge. Its files take the room for that now,
+        // or they would grow on some later day.
+        let wanted = self.steady_bytes.saturating_sub(self.live.read().bytes()).min(most);
+        let lacking = wanted.saturating_sub(self.free_bytes());
+        let is_ample = lacking <= self.room.disk_free_bytes() / VOLUME_PARTS;
+        self.lacking = if is_ample { lacking / self.size.max_bytes } else { 0 };
         self.note();
         Ok(())
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.free.iter().map(|free| free.len).sum()
     }
 
     /// As much as the log needs again before it is purged the next time. A purge leaves half of it, and it
     /// passes its bound by some segments. These are kept, too, unless the volume has a better use for them.
     fn free_bytes_max(&self) -> u64 {
         let held = self.live.read().bytes();
-        let beyond = (BEYOND_SEGMENTS * self.size.max_bytes).min(held).min(self.room.disk_free_bytes() / 16);
+        let spare = self.room.disk_free_bytes() / VOLUME_PARTS;
+        let beyond = (BEYOND_SEGMENTS * self.size.max_bytes).min(held).min(spare);
         (held + beyond).max(2 * self.size.min_bytes)
     }
 
     /// What the next batches need, while nobody waits for it.
     pub fn prepare(&mut self, written: u64, buffer: &mut Buffer) {
-        if self.free.is_empty()
+        if (self.free.is_empty() || self.lacking > 0)
             && let Err(Failure::Fatal(error)) = self.make(0)
         {
             // Whoever needs it finds out again.
@@ -186,6 +213,7 @@ impl Files {
 
     /// Makes a segment with so much room.
     fn make(&mut self, bytes: u64) -> Result<(), Failure> {
+        self.lacking = self.lacking.saturating_sub(1);
         let len = self.next_len()?.max(bytes);
         self.named += 1;
         let segment = Segment::create(&self.dir, self.named, len).map_err(|error| match error.kind() {
@@ -206,8 +234,8 @@ impl Files {
         let len = (held / PARTS).next_power_of_two().clamp(size.min_bytes, size.max_bytes);
         let fits = |len: u64, room: u64| if len <= room { Some(len) } else { None };
         let below = |room: u64| fits(len, room).or_else(|| fits(size.min_bytes, room));
-        let free: u64 = self.free.iter().map(|free| free.len).sum();
-        let in_quota = below(self.room.max_bytes.saturating_sub(held + free)).ok_or(Failure::Full)?;
+        let taken = held + self.free_bytes();
+        let in_quota = below(self.room.max_bytes.saturating_sub(taken)).ok_or(Failure::Full)?;
         let on_volume = below(self.room.look().free_bytes.saturating_sub(BLOCK)).ok_or(Failure::DiskFull)?;
         Ok(in_quota.min(on_volume))
     }

@@ -100,9 +100,8 @@ impl Log {
         }
         let room = Arc::new(LogRoom::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
-        let size = options.segment;
-        let files =
-            Files { dir: path, live: Arc::clone(&live), room: Arc::clone(&room), free, named, size, torn };
+        let empty = Files::new(path, Arc::clone(&live), Arc::clone(&room), options.segment);
+        let files = Files { free, named, torn, steady_bytes: options.steady_bytes, ..empty };
         files.note();
         let shards = shards.into_iter().map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf)))).collect();
         let core = Arc::new(Core {

@@ -10,6 +10,9 @@ pub struct LogOptions {
     pub max_bytes: u64,
     /// How long its files are.
     pub segment: SegmentSize,
+    /// Bytes that the files take from the first purge on, less than one segment short of it, if the volume
+    /// has ample room. A backlog makes them longer. 0: they grow only when a segment is needed.
+    pub steady_bytes: u64,
     /// Payload bytes of recent records kept in memory, per shard. Records that are not flushed stay in any
     /// case.
     pub tail_bytes: u64,
@@ -31,6 +34,7 @@ impl Default for LogOptions {
         LogOptions {
             max_bytes: 1 << 40,
             segment: SegmentSize::of(512 << 20),
+            steady_bytes: 0,
             tail_bytes: 16 << 20,
             batch_bytes: 16 << 20,
             batch_jobs: 1024,

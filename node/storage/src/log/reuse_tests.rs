@@ -91,7 +91,7 @@ fn a_segment_loses_its_first_batch_before_it_is_used_again() {
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size) = (tmp.path().to_owned(), SegmentSize::of(0));
     let room = Arc::new(LogRoom::new(dir.clone(), ALL, &runner));
-    let mut files = Files { dir, live: Arc::default(), room, free: vec![used], named: 1, size, torn: None };
+    let mut files = Files { free: vec![used], named: 1, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(BLOCK, 0, true).is_ok());
     assert_eq!(fs::read(tmp.path().join("segment-1")).unwrap()[..64], [0; 64]);
 }
@@ -103,7 +103,7 @@ fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=3).map(short).collect());
     let room = Arc::new(LogRoom::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
-    let mut files = Files { dir, live: Arc::default(), room, free, named: 3, size, torn: None };
+    let mut files = Files { free, named: 3, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
     assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
 

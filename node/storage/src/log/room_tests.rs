@@ -88,6 +88,42 @@ fn a_full_volume_is_waited_for_and_what_is_purged_is_room_again() {
     });
 }
 
+/// The MiB of the segments after each purge of a log of 16 MiB, which passes that bound further each time.
+async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
+    let (tmp, volume) = (tempfile::tempdir().unwrap(), Small(Arc::new(volume_bytes.into())));
+    let (dir, segment) = (member(tmp.path()), SegmentSize { min_bytes: MIB, max_bytes: MIB });
+    let options =
+        LogOptions { segment, steady_bytes: segment.steady_bytes(16 * MIB), ..LogOptions::default() };
+    let log = Log::open(&dir, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
+    let (shard, mut sizes, mut passes) = (log.shard(0).unwrap(), Vec::new(), 0);
+    for index in 0.. {
+        shard.append(vec![record(1, index, 100_000)], Box::new(drop)).unwrap();
+        shard.wait_durable(index).await.unwrap();
+        if shard.bytes() > 16 * MIB + passes * MIB / 2 {
+            shard.purge(shard.index_leaving(8 * MIB).unwrap()).unwrap();
+            passes += 1;
+        } else if sizes.len() < passes as usize && shard.bytes() > 12 * MIB {
+            let files = std::fs::read_dir(dir.log_path())
+                .unwrap()
+                .map(|file| file.unwrap().metadata().unwrap().len());
+            sizes.push(files.sum::<u64>() / MIB);
+        }
+        if sizes.len() == 5 {
+            break;
+        }
+    }
+    log.close().await;
+    sizes
+}
+
+#[test]
+fn the_files_keep_their_size_from_the_first_purge_on_where_the_volume_has_ample_room() {
+    runtime().block_on(async {
+        assert_eq!(sizes_after_purges(1 << 40).await, [20; 5]);
+        assert!(sizes_after_purges(8 * MIB).await[0] < 20);
+    });
+}
+
 #[test]
 fn a_log_that_is_closed_while_it_waits_for_room_has_not_failed() {
     runtime().block_on(async {
