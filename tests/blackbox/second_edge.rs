@@ -11,6 +11,7 @@ use prost::Message as _;
 use quorate_machine::command::{Attach, CreateQueue, OpenProducer, Outcome, Put};
 use quorate_machine::message::Message;
 use quorate_machine::reply::Refusal;
+use quorate_node::clock::{Clock as _, SystemClock};
 use quorate_node::service::access::Principal;
 use quorate_node::service::access::credentials::Credentials;
 use quorate_node::service::consume::{Event, Request, Urgency};
@@ -164,6 +165,35 @@ fn a_service_without_any_wire_publishes_delivers_settles_transacts_and_reads() {
         assert_eq!(account[0].replicas.as_ref().map(Vec::len), Some(1));
         node.shutdown().await;
         assert!(service.admit(&Credentials::None, String::new()).await.is_err(), "it is shutting down");
+    };
+    let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
+    crate::harness::runtime().block_on(in_time);
+}
+
+/// A consumer calculates the end of its leases from this time.
+#[test]
+fn a_consumer_that_attaches_before_the_node_leads_gets_the_time_of_the_leader() {
+    let dir = tempfile::TempDir::new().expect("a directory");
+    let context = |node: &Node| node.service().admit_node(String::new()).expect("it is a member");
+    let all = async {
+        let node = start(dir.path()).await;
+        let queue = || CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
+        while node.service().create_queue(&context(&node), queue()).await.is_err() {}
+        node.shutdown().await;
+        tokio::time::sleep(s(2)).await;
+        let node = start(dir.path()).await;
+        let (asked_ms, context) = (SystemClock.now_ms(), context(&node));
+        let mut events = loop {
+            let attach = Attach { queue: "jobs".into(), session: vec![9; 16].into(), ..Attach::default() };
+            let requests = stream::pending::<Result<Request, Garbled>>();
+            if let Ok(events) = node.service().consume(&context, attach, requests).await {
+                break events;
+            }
+        };
+        let Some(Ok(Event::Attached { now_ms, .. })) = events.next().await else { panic!("not attached") };
+        assert!(now_ms + 500 > asked_ms, "asked at {asked_ms}, and it is said to be {now_ms}");
+        drop(events);
+        node.shutdown().await;
     };
     let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
     crate::harness::runtime().block_on(in_time);

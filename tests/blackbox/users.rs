@@ -308,3 +308,26 @@ fn a_context_stands_for_the_options_of_a_connection() {
     run(&["queue", "list", "--endpoint", "http://127.0.0.1:1", "--timeout", "1s"]).fails(4, &["127.0.0.1:1"]);
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
+
+/// Such a node has only the time of its last entry, at which the token was still valid.
+#[test]
+fn a_token_that_expired_while_the_cluster_was_down_is_refused_by_a_node_without_a_leader() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (lasting, expiring) = runtime().block_on(async {
+        let (ada, lasting) = admin(&cluster).await;
+        (lasting, token(&ada.users(), "ada", "short", Some(s(6))).await)
+    });
+    let over = Instant::now() + s(6);
+    let stopped: Vec<_> = (0..3).map(|index| cluster.node(index).stop()).collect();
+    assert_eq!(stopped, [0; 3]);
+    until("the end of the token", s(60), || (Instant::now() > over).then_some(()));
+    cluster.node(0).start();
+    let endpoints = cluster.endpoints();
+    let first = endpoints.split(',').next().expect("three of them");
+    let status = |token: &str| {
+        std::net::TcpStream::connect(first.trim_start_matches("http://")).ok()?;
+        Some(runtime().block_on(code(first, "Cluster.Status", &[], Some(&format!("Bearer {token}")))))
+    };
+    until("an answer for a valid token", s(60), || status(&lasting).filter(|code| *code == Code::Ok));
+    assert_ne!(status(&expiring), Some(Code::Ok));
+}

@@ -52,15 +52,24 @@ impl Reckoning {
     }
 
     /// When the server's time reaches this.
-    pub(super) fn due(&self, deadline_ms: u64) -> Due {
+    fn due(&self, deadline_ms: u64) -> Due {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
         Due { early: self.asked + early(ahead), late: self.heard + late(ahead) }
     }
 
-    /// Whether it tells more than a later one, whose answer was long under way. Either is right.
+    /// When a lease ends of which so much was left at `now_ms`, by a frame that was `read` then. No lease
+    /// lasts longer than its frame says, even if the server's time has stepped forward.
+    pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> Due {
+        let reckoned = self.due(now_ms.saturating_add(left_ms));
+        let left = Duration::from_millis(left_ms);
+        Due { early: reckoned.early.min(read + early(left)), late: reckoned.late.min(read + late(left)) }
+    }
+
+    /// Whether it tells more than a later one, whose answer was long under way. It does not if the later time
+    /// came sooner than this one allows: then the server's time has stepped forward.
     pub(super) fn is_better_than(&self, later: &Self) -> bool {
-        let passed = Duration::from_millis(later.now_ms.saturating_sub(self.now_ms));
-        self.asked + early(passed) > later.asked
+        let reached = self.due(later.now_ms).early;
+        later.asked < reached && reached <= later.heard
     }
 
     /// The server's time, or a little less.
@@ -123,6 +132,17 @@ mod tests {
         assert!(quick.is_better_than(&slow));
         let younger = Reckoning::new(begun + 90 * SECOND, 90_010);
         assert!(!quick.is_better_than(&younger));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_of_the_servers_time_makes_no_lease_longer() {
+        const DAY_MS: u64 = 86_400_000;
+        let before = Reckoning::new(Instant::now(), 9);
+        tokio::time::advance(SECOND).await;
+        let now = Instant::now();
+        let due = before.due_in(DAY_MS, 1000, now);
+        assert!(due.is_over(now + SECOND) && !due.is_over(now) && due.late < now + 2 * SECOND, "{due:?}");
+        assert!(!before.is_better_than(&Reckoning::new(now, DAY_MS)));
     }
 
     #[tokio::test(start_paused = true)]

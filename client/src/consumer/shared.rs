@@ -208,8 +208,9 @@ impl Shared {
         let state = &mut *guard;
         // Without a reckoning there is no stream, and nothing comes.
         let Some(reckoning) = state.reckoning else { return };
+        let read = Instant::now();
         for delivery in deliveries {
-            let due = reckoning.due(now_ms.saturating_add(delivery.lease_left_ms));
+            let due = reckoning.due_in(now_ms, delivery.lease_left_ms, read);
             if state.held.contains_key(&delivery.token) {
                 state.again.insert(delivery.token);
                 state.renewed(delivery.token, due);

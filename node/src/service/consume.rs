@@ -184,8 +184,10 @@ impl Service {
         let subscription = or_default(attach.subscription);
         let source = (attach.queue.clone(), subscription.clone());
         let attach = Attach { namespace: context.namespace().into(), subscription, ..attach };
-        let now_ms = shard.time.now_ms();
+        let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
+        // Not before: a request may wait for this node to lead, and only then does it know the time.
+        let now_ms = shard.time.not_passed_at(asked);
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
         }

@@ -32,8 +32,7 @@ impl Service {
         shard: &Shard,
         credentials: &Credentials,
     ) -> Result<Principal, AdmitError> {
-        let now_ms = shard.time.now_ms();
-        let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
+        let first = self.look_up(&shard.state().read(), credentials, shard.time.likely_ms())?;
         match self.decide(first).await? {
             Ok(principal) => return Ok(principal),
             Err(why) => {
@@ -42,7 +41,7 @@ impl Service {
             }
         }
         // A new leader may not have applied everything yet.
-        let again = shard.read(|state| self.look_up(state, credentials, now_ms)).await?.0?;
+        let again = shard.read(|state| self.look_up(state, credentials, shard.time.now_ms())).await?.0?;
         let decided = self.decide(again).await?;
         if matches!(decided, Err(Unauthenticated::Wrong)) {
             self.0.meters.failed_login();

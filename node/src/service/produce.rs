@@ -283,7 +283,7 @@ impl Session {
 pub(super) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes, u32), Refusal> {
     at_most("messages", messages.len(), PUBLISH_MESSAGES_MAX)?;
     let mut attributes = 0;
-    let now_ms = LazyCell::new(|| shard.time.now_ms());
+    let now_ms = LazyCell::new(|| shard.time.likely_ms());
     for message in messages {
         attributes |= admit(message, || *now_ms)?;
     }

@@ -110,12 +110,13 @@ impl Service {
         ttl_ms: u64,
     ) -> Result<(), CommandError> {
         context.permit(Need::Self_(user))?;
-        let now_ms = self.shard(context)?.time.now_ms();
-        let expires_ms = if ttl_ms == 0 { 0 } else { now_ms.saturating_add(ttl_ms) };
-        let token = ApiToken { name, hash, expires_ms };
+        let time = &self.shard(context)?.time;
         let changed = |user: &mut User| {
+            // The user was read, so this node leads and knows the time.
+            let now_ms = time.now_ms();
+            let expires_ms = if ttl_ms == 0 { 0 } else { now_ms.saturating_add(ttl_ms) };
             user.tokens.retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms);
-            user.tokens.push(token.clone());
+            user.tokens.push(ApiToken { name: name.clone(), hash: hash.clone(), expires_ms });
             Ok(())
         };
         self.change_user(context, user, changed).await

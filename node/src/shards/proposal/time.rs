@@ -107,6 +107,18 @@ impl LeaderTime {
         (reckoning.knows || reckoning.leading.is_some()).then_some(now_ms)
     }
 
+    /// The time for a request that may have arrived before this node leads. A process that does not know the
+    /// time yet goes by its wall clock: its last stamp may be days old.
+    pub fn likely_ms(&self) -> u64 {
+        self.known_ms().unwrap_or_else(|| self.now_ms().max(self.clock.now_ms()))
+    }
+
+    /// A time that had not passed at that moment, by what this leader knows now.
+    pub fn not_passed_at(&self, moment: Instant) -> u64 {
+        let since_us = micros(moment.elapsed());
+        self.now_ms().saturating_sub((since_us - since_us / SLEW) / 1000)
+    }
+
     /// Monotonic time, and what a test has skipped of it.
     fn elapsed(&self) -> Duration {
         self.begun.elapsed() + self.clock.skipped()
