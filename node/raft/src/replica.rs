@@ -364,7 +364,7 @@ impl Replica {
 
     /// Index of the last entry of the oldest snapshot that this node is sending: whoever gets it needs what
     /// follows.
-    pub(crate) fn snapshots_under_way(&self) -> Option<u64> {
+    pub fn snapshots_under_way(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }
 }

@@ -24,6 +24,8 @@ const HELD_MAX: Duration = Duration::from_secs(6);
 const LAG_ENTRIES_MAX: u64 = 100;
 /// How many times its bound the useless part of a log may have for a moment.
 const BOUNDS_MAX: u64 = 3;
+/// The same while a snapshot is on its way: the log is kept for the follower that will go on behind it.
+const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
 /// Since when something that may not last is so, and of which leadership.
 #[derive(Debug, Default)]
@@ -106,7 +108,9 @@ impl Disks {
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
         // So far the log could be purged and would still be longer than its bound allows.
-        let over = log.bytes().saturating_sub(BOUNDS_MAX * bound);
+        let is_sending = shard.replica.snapshots_under_way().is_some();
+        let bounds = if is_sending { BOUNDS_MAX_BEHIND_SNAPSHOT } else { BOUNDS_MAX };
+        let over = log.bytes().saturating_sub(bounds * bound);
         let useless = log.index_leaving(log.bytes() - over).map_or(0, |id| id.index);
         let needed = state.needed_from().min(state.flushed().map_or(0, |id| id.index));
         let is_so = calm && host.is_at_ease() && stands && over > 0 && useless > 0 && useless < needed;
