@@ -32,7 +32,9 @@ impl Service {
         shard: &Shard,
         credentials: &Credentials,
     ) -> Result<Principal, AdmitError> {
-        let first = self.look_up(&shard.state().read(), credentials, shard.time.likely_ms())?;
+        // The time reads the state, too, so it is not asked for while the state is held.
+        let now_ms = shard.time.likely_ms();
+        let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
         match self.decide(first).await? {
             Ok(principal) => return Ok(principal),
             Err(why) => {
@@ -41,7 +43,7 @@ impl Service {
             }
         }
         // A new leader may not have applied everything yet.
-        let again = shard.read(|state| self.look_up(state, credentials, shard.time.now_ms())).await?.0?;
+        let again = shard.read(|state| self.look_up(state, credentials, now_ms)).await?.0?;
         let decided = self.decide(again).await?;
         if matches!(decided, Err(Unauthenticated::Wrong)) {
             self.0.meters.failed_login();
