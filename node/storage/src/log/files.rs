@@ -46,7 +46,7 @@ impl SegmentSize {
         let at_most = |bytes: u64, most: u64| bytes.clamp(64 << 10, most).next_multiple_of(BLOCK);
         SegmentSize {
             min_bytes: at_most(log_bytes / 128, 4 << 20),
-            // A start reads the whole of the last one.
+            // A start may have to read the whole of the last one.
             max_bytes: at_most(log_bytes / 8, 32 << 20),
         }
     }

@@ -13,6 +13,8 @@ pub struct LogOptions {
     /// Bytes that the files take from the first purge on, less than one segment short of it, if the volume
     /// has ample room. A backlog makes them longer. 0: they grow only when a segment is needed.
     pub steady_bytes: u64,
+    /// A segment gets an interim summary after so many records, at least 1. A start reads the later ones.
+    pub summary_records: u64,
     /// Payload bytes of recent records kept in memory, per shard. Records that are not flushed stay in any
     /// case.
     pub tail_bytes: u64,
@@ -35,6 +37,7 @@ impl Default for LogOptions {
             max_bytes: 1 << 40,
             segment: SegmentSize::of(512 << 20),
             steady_bytes: 0,
+            summary_records: 1024,
             tail_bytes: 16 << 20,
             batch_bytes: 16 << 20,
             batch_jobs: 1024,

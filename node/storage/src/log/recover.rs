@@ -55,8 +55,15 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
         let follows = scan.first || used.begins == scan.chain.link();
         let fits = follows && run.peek().is_some_and(|(_, then)| used.leads_to(then.begins));
         match used.summary {
-            Some(summary) if fits => scan.summary(used.segment, summary),
-            _ => scan.segment(number, used.segment)?,
+            Some(summary) if fits => {
+                let end = scan.summary(summary);
+                scan.push(used.segment, end);
+            }
+            Some(summary) if follows && is_continued_within(&summary, number, &used.segment)? => {
+                let end = scan.summary(summary);
+                scan.batches(number, used.segment, end)?;
+            }
+            _ => scan.batches(number, used.segment, 0)?,
         }
     }
     let torn = scan.end()?;
@@ -76,6 +83,13 @@ pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
     }
     let chain = if planted(Bug::NumbersBeginAgain) { Chain { number: 1, ..chain } } else { chain };
     Ok(Recovered { live, free, named, chain, shards, torn })
+}
+
+/// Whether the batch that follows a summary is in the same segment, which has this number.
+fn is_continued_within(summary: &Summary, number: u32, segment: &Segment) -> Result<bool, Error> {
+    let batch = Window::new(segment).batch(summary.end, summary.next.seed)?;
+    let follows = |batch: Found| batch.segment == number && (batch.number, batch.prev) == summary.next.link();
+    Ok(batch.is_some_and(follows))
 }
 
 struct Scan {
@@ -104,8 +118,8 @@ impl Scan {
         }
     }
 
-    /// Takes a segment by its summary.
-    fn summary(&mut self, segment: Arc<Segment>, summary: Summary) {
+    /// Counts what a summary lists. Returns where its last batch ends.
+    fn summary(&mut self, summary: Summary) -> u64 {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
             self.count(before);
@@ -117,12 +131,17 @@ impl Scan {
             shelf.head = head;
         }
         self.chain = summary.next;
-        self.segments.push_back(segment);
-        self.ends.push(summary.end);
+        summary.end
     }
 
-    fn segment(&mut self, number: u32, segment: Arc<Segment>) -> Result<(), Error> {
-        let (mut window, mut at) = (Window::new(&segment), 0);
+    fn push(&mut self, segment: Arc<Segment>, end: u64) {
+        self.segments.push_back(segment);
+        self.ends.push(end);
+    }
+
+    /// Reads the batches of a segment, from the one that begins `at` there.
+    fn batches(&mut self, number: u32, segment: Arc<Segment>, mut at: u64) -> Result<(), Error> {
+        let mut window = Window::new(&segment);
         let past = planted(Bug::PastCounted);
         while let Some(batch) =
             window.batch(at, self.chain.seed)?.filter(|batch| batch.segment == number || past)
@@ -143,8 +162,7 @@ impl Scan {
             }
             at = end;
         }
-        self.segments.push_back(segment);
-        self.ends.push(at);
+        self.push(segment, at);
         Ok(())
     }
 
@@ -181,11 +199,11 @@ impl Scan {
         Ok(Some(torn))
     }
 
-    /// Whether the last segment has its summary, which is written when the log goes on in another one.
+    /// Whether the last segment has its final summary, which is written when the log goes on in another one.
     fn was_continued(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else { return Ok(false) };
         Ok(summary::read(last, 0, self.chain.seed)?
-            .is_some_and(|summary| summary.next.number >= self.chain.number))
+            .is_some_and(|summary| summary.is_final && summary.next.number >= self.chain.number))
     }
 
     /// Behind the end there must be nothing that was written later.

@@ -18,7 +18,8 @@ fn life<T>(dir: &Path, work: impl AsyncFnOnce(&ShardLog) -> T) -> Result<T, Erro
     runtime().block_on(async {
         let segment = SegmentSize { min_bytes: SEGMENT_BYTES, max_bytes: SEGMENT_BYTES };
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let log = Log::open(&member(dir), LogOptions { segment, ..LogOptions::default() }, &runner)?;
+        let options = LogOptions { segment, summary_records: 2, ..LogOptions::default() };
+        let log = Log::open(&member(dir), options, &runner)?;
         Ok(work(&log.shard(0)?).await)
     })
 }

@@ -1,14 +1,15 @@
-//! What a full segment holds, written at its end when the log goes on in the next one. So a log is opened
-//! without reading all of it.
+//! What a segment holds, written at its end. So a log is opened without reading all of it. The final summary
+//! is written when the log goes on in the next segment. Interim ones come before it, in the same place.
 //!
-//! A summary is a help and never needed: if there is none that fits what follows the segment, its batches are
-//! read. It has whole blocks and ends with the segment. All numbers little-endian:
+//! A summary is a help and never needed. It counts only if the batch that it names as the next one is there;
+//! otherwise the segment's batches are read. It has whole blocks and ends with the segment. All numbers
+//! little-endian:
 //!
 //! ```text
 //! zeros | for each shard: its head | first index u64 | count u64 | count records
 //! a record: term u64 | node u64 | at u32 | bytes u32 | checksum u64
 //! the last 56 bytes:
-//!  0 magic "QSUM" | 4 version u16 | 6 zero u16
+//!  0 magic "QSUM", of an interim one "QINT" | 4 version u16 | 6 zero u16
 //!  8 bytes u64: of the shards
 //! 16 end u64: of its last batch | 24 number u64 | 32 checksum u64 of that batch
 //! 40 shards u64
@@ -24,7 +25,8 @@ use super::segment::{BLOCK, Segment};
 use super::types::{LogId, ShardId};
 use crate::error::Error;
 
-const MAGIC: &[u8; 4] = b"QSUM";
+const FINAL: &[u8; 4] = b"QSUM";
+const INTERIM: &[u8; 4] = b"QINT";
 const VERSION: u16 = 1;
 const FOOTER_BYTES: usize = 56;
 const SUMMED: usize = 48;
@@ -34,10 +36,11 @@ const RECORD_BYTES: usize = 32;
 
 /// See the module.
 pub(crate) struct Summary {
+    /// The log went on in another segment.
+    pub is_final: bool,
     /// Where the last batch ends.
     pub end: u64,
-    /// What the batch after it must say. Nothing but the next segment tells whether more was written here
-    /// later, or the whole summary is one of the past.
+    /// What the batch after it must say. Only that batch shows that the summary is not one of the past.
     pub next: Chain,
     pub shards: Vec<Part>,
 }
@@ -72,7 +75,7 @@ impl Summary {
             }
         }
         let mut footer = [0; FOOTER_BYTES];
-        footer[..4].copy_from_slice(MAGIC);
+        footer[..4].copy_from_slice(if self.is_final { FINAL } else { INTERIM });
         footer[4..6].copy_from_slice(&VERSION.to_le_bytes());
         let words =
             [body.len() as u64, self.end, self.next.number - 1, self.next.prev, self.shards.len() as u64];
@@ -104,7 +107,8 @@ pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<S
     let Some(footer) = footer.first_chunk::<FOOTER_BYTES>() else { return Ok(None) };
     let word = |i: usize| footer[i..i + 8].iter().rev().fold(0, |n, byte| n << 8 | u64::from(*byte));
     let bytes = word(8);
-    if footer[..4] != *MAGIC || footer[4..6] != VERSION.to_le_bytes() || bytes > at {
+    let is_final = footer.starts_with(FINAL);
+    if !(is_final || footer.starts_with(INTERIM)) || footer[4..6] != VERSION.to_le_bytes() || bytes > at {
         return Ok(None);
     }
     let body = segment.read(at - bytes, bytes as usize)?;
@@ -112,7 +116,7 @@ pub(crate) fn read(segment: &Segment, number: u32, seed: u64) -> Result<Option<S
         return Ok(None);
     }
     let next = Chain { number: word(24) + 1, prev: word(32), seed };
-    Ok(shards(&body, number, word(40)).map(|shards| Summary { end: word(16), next, shards }))
+    Ok(shards(&body, number, word(40)).map(|shards| Summary { is_final, end: word(16), next, shards }))
 }
 
 fn shards(mut body: &[u8], segment: u32, count: u64) -> Option<Vec<Part>> {

@@ -122,3 +122,67 @@ fn a_summary_of_the_past_does_not_count() {
     assert!(older > 1, "{older} segments were used again");
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
+
+/// One segment holds all records, and gets an interim summary after every eighth.
+fn open_long(dir: &Path) -> Result<Log, Error> {
+    let segment = SegmentSize { min_bytes: 1 << 20, max_bytes: 1 << 20 };
+    let options = LogOptions { segment, summary_records: 8, ..LogOptions::default() };
+    Log::open(&member(dir), options, &runner(false))
+}
+
+/// A batch of one block for each record. The log's first block is a batch without records.
+fn write_long(dir: &Path, indexes: std::ops::Range<u64>) {
+    runtime().block_on(async {
+        let log = open_long(dir).unwrap();
+        let shard = log.shard(0).unwrap();
+        for index in indexes {
+            shard.append(vec![record(1, index, 1000)], Box::new(|result| result.unwrap())).unwrap();
+            shard.wait_durable(index).await.unwrap();
+        }
+        log.close().await;
+        drop(shard);
+        gone(&dir.join("log")).await;
+    });
+}
+
+/// How many records are read while a bit of each of these bytes is flipped in the first segment.
+fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
+    let path = dir.join("log/segment-1");
+    let whole = fs::read(&path).unwrap();
+    let mut bytes = whole.clone();
+    flips.iter().for_each(|at| bytes[*at] ^= 1);
+    fs::write(&path, bytes).unwrap();
+    let found = read(dir);
+    fs::write(&path, whole).unwrap();
+    found.map(|records| records.len())
+}
+
+#[test]
+fn a_start_reads_only_the_batches_behind_an_interim_summary() {
+    let tmp = tempfile::tempdir().unwrap();
+    write_long(tmp.path(), 0..20);
+    let batch_of = |index: usize| (index + 1) * BLOCK as usize;
+    let is_damaged =
+        |flips: &[usize]| matches!(count_with_flips(tmp.path(), flips), Err(Error::Corrupt { .. }));
+    let summary = (1 << 20) - 9;
+    assert_eq!(count_with_flips(tmp.path(), &[batch_of(15)]).unwrap(), 20);
+    assert_eq!(count_with_flips(tmp.path(), &[summary]).unwrap(), 20);
+    assert!(is_damaged(&[batch_of(15), summary]));
+    assert!(is_damaged(&[batch_of(16)]) && is_damaged(&[batch_of(17)]));
+
+    // The first write after a start sums up what the node found.
+    write_long(tmp.path(), 20..22);
+    assert_eq!(count_with_flips(tmp.path(), &[batch_of(17)]).unwrap(), 22);
+}
+
+/// The disk kept the summary, and lost batches that it lists.
+#[test]
+fn an_interim_summary_that_no_batch_continues_does_not_count() {
+    let tmp = tempfile::tempdir().unwrap();
+    write_long(tmp.path(), 0..20);
+    let path = tmp.path().join("log/segment-1");
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[11 * BLOCK as usize..30 * BLOCK as usize].fill(0);
+    fs::write(&path, bytes).unwrap();
+    assert_eq!(read(tmp.path()).unwrap().len(), 10);
+}

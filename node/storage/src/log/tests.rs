@@ -79,7 +79,8 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
     let tmp = tempfile::tempdir().unwrap();
     let dir = member(tmp.path());
     let segment = SegmentSize { min_bytes: 16 << 10, max_bytes: 64 << 10 };
-    let options = LogOptions { tail_bytes, batch_jobs: 3, segment, ..LogOptions::default() };
+    let options =
+        LogOptions { tail_bytes, batch_jobs: 3, segment, summary_records: 2, ..LogOptions::default() };
     let mut log = Log::open(&dir, options.clone(), &runner(threads)).unwrap();
     let mut models: BTreeMap<u32, Model> = (0..3).map(|shard| (shard, Model::default())).collect();
     let mut shards: Vec<ShardLog> = (0..3).map(|shard| log.shard(shard).unwrap()).collect();

@@ -39,8 +39,10 @@ pub(crate) struct Writer {
     files: Files,
     chain: Chain,
     buffer: Buffer,
-    /// Of the segment before the last, until it is written.
+    /// A summary and its segment, until it is written.
     summary: Option<(Arc<Segment>, Vec<u8>)>,
+    /// So many records of the last segment are in no summary.
+    unsummed: u64,
     /// Nothing that counts is in the last batch.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
@@ -71,7 +73,9 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        Writer { node, core, files, chain, buffer, summary, sealed: false, queue, waiting, runner }
+        // A node that starts again and again would otherwise never get to an interim summary.
+        let unsummed = core.options.summary_records * u64::from(files.live.read().at() > 0);
+        Writer { node, core, files, chain, buffer, summary, unsummed, sealed: false, queue, waiting, runner }
     }
 
     /// Writes the first batch of a new log.
@@ -173,6 +177,7 @@ impl Writer {
             return Err(self.end(error));
         }
         self.write_summary();
+        self.write_interim_summary();
         self.files.prepare(bytes, &mut self.buffer);
         Ok(())
     }
@@ -206,20 +211,22 @@ impl Writer {
         self.core.shards.lock().values().map(Arc::clone).collect()
     }
 
+    /// The number of the last segment, and where its batches end.
+    fn end_of_log(&self) -> (u32, u64) {
+        let live = self.core.live.read();
+        (live.last_number(), live.at())
+    }
+
     fn put(&mut self, work: &mut Work) -> Result<(), Failure> {
         let shards = self.shards();
         let bytes = batch::blocks(shards.len(), work.record_bytes());
-        let place = |core: &Core| {
-            let live = core.live.read();
-            (live.last_number(), live.at())
-        };
-        let before = place(&self.core);
+        let before = self.end_of_log();
         let within = |shard: &Arc<Shard>| shard.memory.read().index.count_within(before.0);
         let records = shards.iter().map(within).sum::<u64>() + work.records.len() as u64;
         self.files.place(bytes, summary::bytes(shards.len(), records), work.records.is_empty())?;
-        let (segment, at) = place(&self.core);
+        let (segment, at) = self.end_of_log();
         if segment > before.0 {
-            self.sum_up(before, &shards);
+            self.sum_up(before, &shards, true);
         }
         // What lies before a segment may go, so that it must begin with the heads of all shards.
         if at == 0 {
@@ -228,6 +235,7 @@ impl Writer {
         let (places, checksum) = self.buffer.fill(segment, self.chain, &work.heads(), &work.records);
         self.files.write(self.buffer.bytes(), self.cache(work))?;
         self.buffer.shrink();
+        self.unsummed += work.records.len() as u64;
         self.chain = Chain { number: self.chain.number + 1, prev: checksum, ..self.chain };
         self.core.room.patience.relieved(&self.files.dir);
         let mut written: BTreeMap<ShardId, Vec<(LogId, Place)>> = BTreeMap::new();
@@ -255,8 +263,9 @@ impl Writer {
         if leads && work.record_bytes() > QUIET_BYTES_MAX { Cache::Keep } else { Cache::Bypass }
     }
 
-    /// The log goes on in another segment than this, in which it ended there.
-    fn sum_up(&mut self, (number, end): (u32, u64), shards: &[Arc<Shard>]) {
+    /// Makes the summary of the segment with this number, whose batches end there.
+    fn sum_up(&mut self, (number, end): (u32, u64), shards: &[Arc<Shard>], is_final: bool) {
+        self.unsummed = 0;
         let Some(segment) = self.core.live.read().get(number).cloned() else { return };
         let part = |shard: &Arc<Shard>| Part {
             shard: shard.id,
@@ -264,12 +273,20 @@ impl Writer {
             records: shard.memory.read().index.within(number).collect(),
         };
         let shards = shards.iter().map(part).collect();
-        let summary = Summary { end, next: self.chain, shards }.encode();
+        let summary = Summary { is_final, end, next: self.chain, shards }.encode();
         self.summary =
             Some((segment, summary)).filter(|(segment, summary)| end + summary.len() as u64 <= segment.len);
     }
 
-    /// Writes the summary of the segment before, while nobody waits for it.
+    /// Sums up the last segment so far, if that is due.
+    fn write_interim_summary(&mut self) {
+        if self.unsummed >= self.core.options.summary_records || buggify("storage/writer/early_summary") {
+            self.sum_up(self.end_of_log(), &self.shards(), false);
+            self.write_summary();
+        }
+    }
+
+    /// Writes the summary that was made, while nobody waits for it.
     fn write_summary(&mut self) {
         if let Some((segment, summary)) = self.summary.take()
             && let Err(error) = segment.write_end(&summary)
