@@ -5,7 +5,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 
 use futures::future::ready;
 use futures::{Stream, stream};
@@ -61,6 +61,18 @@ impl LogStore {
         self.entries(self.log.read(from, to, bytes_max))
     }
 
+    /// The last entry before `to` of the leader that made the one at `from`.
+    fn last_of_leader(&self, from: u64, mut to: u64) -> io::Result<LogId> {
+        let missing = |index| io::Error::other(format!("the log has no entry {index}"));
+        let id = |index| self.log.id_at(index).map(log_id_from_store).ok_or_else(|| missing(index));
+        let mut last = id(from)?;
+        while last.index + 1 < to {
+            let middle = id(last.index.midpoint(to))?;
+            if middle.leader_id == last.leader_id { last = middle } else { to = middle.index }
+        }
+        Ok(last)
+    }
+
     fn entries(&self, read: Result<Vec<Record>, quorate_storage::Error>) -> io::Result<Vec<Entry>> {
         let entry = |record: Record| {
             let index = record.id.index;
@@ -111,6 +123,18 @@ impl RaftLogReader<Types> for LogStore {
         };
         self.sent_to = start + entries.len() as u64;
         Ok(entries)
+    }
+
+    /// The last entry of each leader: openraft's start expects that, although the trait's text says the first.
+    /// Its own search would read some ten entries from the disk for each of them.
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
+        let (mut from, to, mut lasts) = (range.start().index, range.end().index + 1, Vec::new());
+        while from < to {
+            let last = self.last_of_leader(from, to)?;
+            from = last.index + 1;
+            lasts.push(last);
+        }
+        Ok(lasts)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {

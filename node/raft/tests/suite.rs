@@ -9,7 +9,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, RaftLogReader, StorageError};
 use quorate_machine::Versions;
-use quorate_raft::types::{LogId, Members, Types, log_id_to_store};
+use quorate_raft::types::{LogId, Members, Types, log_id_from_store, log_id_to_store};
 use quorate_raft::{Gate, LogStore, Received, SnapshotData, StateMachine};
 use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner, Threads};
@@ -147,5 +147,24 @@ async fn what_was_purged_is_nothing_to_replicate() {
     for (start, found) in [(0, 0), (5, 0), (6, 4)] {
         let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
         assert_eq!(entries.len(), found, "from {start}");
+    }
+}
+
+/// None of these entries can be decoded, so the search fails if it reads one.
+#[tokio::test]
+async fn the_last_entry_of_each_leader_is_found_without_reading_any() {
+    let (_guard, mut store, _) = OnDisk.build().await.expect("a store");
+    let leaders = [(1, 1), (1, 1), (1, 1), (2, 1), (2, 3), (2, 3), (5, 2), (5, 2), (5, 2), (6, 2)];
+    let ids: Vec<_> =
+        (0..).zip(leaders).map(|(index, (term, node))| LogIdInStore { term, node, index }).collect();
+    let record =
+        |id: &LogIdInStore| Record { id: *id, kind: Kind::Membership, payload: vec![0xff; 9].into() };
+    store.shard_log().append(ids.iter().map(record).collect(), Box::new(drop)).expect("it is taken");
+    assert!(store.try_get_log_entries(4..5).await.is_err());
+    let at = |index: usize| log_id_from_store(ids[index]);
+    for (from, to, lasts) in [(0, 9, &[2, 3, 5, 8, 9][..]), (1, 7, &[2, 3, 5, 7]), (6, 8, &[8]), (3, 3, &[3])]
+    {
+        let found = store.get_key_log_ids(at(from)..=at(to)).await.expect("no error");
+        assert_eq!(found, lasts.iter().copied().map(at).collect::<Vec<_>>(), "{from} to {to}");
     }
 }
