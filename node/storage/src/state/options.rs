@@ -24,7 +24,7 @@ impl Default for StateOptions {
         StateOptions {
             map: MapSize::default(),
             flush_bytes: 32 << 20,
-            flush_entries: 512,
+            flush_entries: 256,
             reserve_bytes: 256 << 20,
             on_fatal: crate::abort_process(),
         }
