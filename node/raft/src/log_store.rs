@@ -125,7 +125,7 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// The last entry of each leader: openraft's start expects that, although the trait's text says the first.
+    /// The last entry of each leader: openraft's start expects that, though the trait's text says the first.
     /// Its own search would read some ten entries from the disk for each of them.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
         let (mut from, to, mut lasts) = (range.start().index, range.end().index + 1, Vec::new());
