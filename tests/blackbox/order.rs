@@ -92,8 +92,12 @@ fn receipts_hold_when_all_processes_are_killed_at_once() {
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let mut stored = 0;
     let mut term = cluster.converge()[0].term;
-    for round in 0..5_u64 {
-        let receipts = publish_until_killed(&mut cluster, "orders", round);
+    let (mut round, mut in_flight) = (0, 0);
+    while in_flight < 5 {
+        round += 1;
+        assert!(round <= 10, "only {in_flight} kills met a message in flight");
+        let (receipts, was_in_flight) = publish_until_killed(&mut cluster, "orders", round);
+        in_flight += u32::from(was_in_flight);
         for index in 0..3 {
             cluster.node(index).start();
         }

@@ -17,8 +17,9 @@ pub fn body(round: u64, number: u64) -> String {
 }
 
 /// Publishes with a full window, kills every process at once when about a thousand receipts have come, and
-/// gives up the producer. Returns what was confirmed, with its position, in the order of publishing.
-pub fn publish_until_killed(cluster: &mut Cluster, queue: &str, round: u64) -> Vec<(String, u64)> {
+/// gives up the producer. Returns what was confirmed, with its position, in the order of publishing, and
+/// whether a message was in flight. None is if this thread had to wait for a core just before the kill.
+pub fn publish_until_killed(cluster: &mut Cluster, queue: &str, round: u64) -> (Vec<(String, u64)>, bool) {
     const RECEIPTS: usize = 1_000;
     const SENT_MAX: u64 = 50_000;
     let client = cluster.client(s(60));
@@ -40,8 +41,7 @@ pub fn publish_until_killed(cluster: &mut Cluster, queue: &str, round: u64) -> V
         }
         cluster.kill_all();
         take_receipts(&mut pending, &mut receipts);
-        assert!(!pending.is_empty(), "something must be in flight when the processes die");
-        receipts
+        (receipts, !pending.is_empty())
     })
 }
 
