@@ -8,6 +8,7 @@ use quorate_simpoint::{Bug, buggify, planted};
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::leadership::Leadership;
 use crate::replica::Replica;
 
 /// The log's bound where room is short, in bytes.
@@ -62,25 +63,52 @@ pub async fn run(replica: Replica) {
 struct Spared {
     /// When one was last made to need a snapshot.
     at: Option<Instant>,
+    /// The term in which this node leads, and an index that is not before its first entry in that term.
+    began: Option<(u64, u64)>,
 }
 
 impl Spared {
-    /// Has the log forget what they lack, if it is time and the state does not need it. Whoever is down and
+    /// Has the log forget what they lack, if it is time and the state can do without it. Whoever is down and
     /// lags further gets a snapshot, too.
     async fn look(&mut self, replica: &Replica) -> Result<(), Error> {
+        let Some(began) = self.began(replica) else { return Ok(()) };
         if self.at.is_some_and(|at| at.elapsed() < SPARED_SNAPSHOT_INTERVAL) {
             return Ok(());
         }
-        let lacks = |id| replica.matched(id).map_or(0, |matched| matched + 1);
+        // A new leader cannot search the log of a follower that it sends nothing. openraft ends that search
+        // only when all that the leader had at its election is purged.
+        let lacks = |id| replica.matched(id).map_or(began, |matched| began.max(matched + 1));
         let Some(lacks) = replica.reports().spared().into_iter().map(lacks).max() else { return Ok(()) };
-        if lacks < replica.log().first() || lacks >= replica.state().needed_from() {
+        if lacks < replica.log().first() {
             return Ok(());
         }
-        if purge(replica, lacks).await? >= lacks {
+        let state = replica.state();
+        if lacks >= state.needed_from() && are_bodies_few(replica) {
+            state.bring_in(lacks).await.map_err(|e| Error::Stopped(e.to_string()))?;
+        }
+        if lacks < state.needed_from() && purge(replica, lacks).await? >= lacks {
             self.at = Some(Instant::now());
         }
         Ok(())
     }
+
+    /// See the field; `None` unless this node leads.
+    fn began(&mut self, replica: &Replica) -> Option<u64> {
+        let Leadership { term, mine, .. } = *replica.leadership().borrow();
+        let last = replica.log().last().filter(|last| mine && last.term == term)?;
+        let known = self.began.filter(|(of, _)| *of == term);
+        Some(self.began.insert(known.unwrap_or((term, last.index))).1)
+    }
+}
+
+/// Whether the log holds bodies, and so few that they fit into this node's state and on each spared follower.
+/// Otherwise one old message would keep the log, and with it the snapshot from being offered.
+fn are_bodies_few(replica: &Replica) -> bool {
+    let (bytes, room) = (replica.state().bytes_in_log(), replica.state().room());
+    let reports = replica.reports().within(replica.settings().silent_after());
+    let fits = |id: &u64| reports.get(id).is_some_and(|report| bytes < report.free_bytes);
+    (1..room.free_bytes.saturating_sub(room.reserve_bytes)).contains(&bytes)
+        && replica.reports().spared().iter().all(fits)
 }
 
 /// The log's bound now: what is kept only so that followers who were away need no snapshot goes when room is

@@ -172,6 +172,29 @@ async fn a_follower_that_is_nearly_full_gets_no_entries_and_then_a_snapshot() {
     assert!(lead.leads());
 }
 
+/// That leader sends it no entries, and so never learns where its log ends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_nearly_full_gets_a_snapshot_of_a_new_leader_too() {
+    let nodes = cluster(settings()).await;
+    let old = leader(&nodes).await;
+    let (full, new, old) = (&nodes[(old + 1) % 3], &nodes[(old + 2) % 3], &nodes[old]);
+    full.disk.has(RESERVE / 4);
+    let purged = || full.replica.log().purged().map_or(0, |id| id.index);
+    let began = Instant::now();
+    while purged() == 0 {
+        assert!(began.elapsed() < Duration::from_secs(30), "the first leader sends no snapshot");
+        old.serves().await;
+    }
+    // So it answers no search that the new leader begins before it has the follower's report.
+    full.disk.hang(true);
+    old.replica.hand_over_to(new.id, Duration::from_secs(5)).await;
+    new.serves().await;
+    let mark = new.replica.last_index();
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    full.disk.hang(false);
+    until("it has another snapshot", || purged() >= mark).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn when_all_are_full_one_leads_all_the_same() {
     let mut nodes = cluster(settings()).await;
