@@ -13,6 +13,10 @@ pub const FORMER_NAMES_MAX: u64 = 100_000;
 /// What it has begun by then it goes through with.
 pub const ENTRY_ROWS: u64 = 8192;
 
+/// So many of them a tick may touch. While much is due, ticks follow each other, and every publish may have
+/// to wait for one.
+pub const TICK_ROWS: u64 = 2048;
+
 /// Weight of an entry's commands, as [`crate::weight::weight()`] says it, above which it takes no more; a
 /// single command may weigh more.
 pub const ENTRY_WEIGHT: u64 = 24_576;

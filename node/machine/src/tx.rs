@@ -137,6 +137,15 @@ impl<'a, S: Store> Tx<'a, S> {
         done
     }
 
+    /// Does `work` as if the entry had room for no more than so many further rows.
+    pub(crate) fn within<T>(&mut self, rows: u64, work: impl FnOnce(&mut Self) -> T) -> T {
+        let whole = self.budget.rows_max;
+        self.budget.rows_max = whole.min(self.rows.touched() + rows);
+        let done = work(self);
+        self.budget.rows_max = whole;
+        done
+    }
+
     /// How many more things that touch so many rows each the entry has room for, at least one.
     pub(crate) fn room(&self, rows_each: u64) -> u64 {
         self.budget.room(self.rows.touched(), rows_each)

@@ -1,7 +1,7 @@
 //! Letting time pass: leases end, retries and delayed messages fall due, messages expire, batches get too old
 //! to be retained, jobs go on, idle producer sessions and deleted queues go.
 //!
-//! A tick carries out what is due in the order of the keys of its deadlines, as much as an entry may do. Of
+//! A tick carries out what is due in the order of the keys of its deadlines, within [`TICK_ROWS`]. Of
 //! what concerns many messages it does the first, and leaves the deadline of the others, which stays due: the
 //! leader proposes another tick at once. So what stands at one time in one subscription is carried out in
 //! order of position, and a message whose time has come and whose turn has not is where it was.
@@ -12,6 +12,7 @@ use quorate_simpoint::{Bug, local_clock_ms, planted};
 use super::close_producer::forget_producer;
 use super::{garbage, put, unpark};
 use crate::error::Done;
+use crate::limits::TICK_ROWS;
 use crate::reply::Reply;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::back::{self, leave_leased};
@@ -25,6 +26,10 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
+    tx.within(TICK_ROWS, pass_time)
+}
+
+fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     let all = key::all(Table::Deadline);
     let now_ms = if planted(Bug::ExpireByLocalClock) { local_clock_ms() } else { tx.now_ms };
     tx.steps.push(Step { time_ms: tx.now_ms, kind: Kind::Tick, queue: 0, sub: 0, first: 0, end: 0 });

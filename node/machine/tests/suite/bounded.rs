@@ -6,7 +6,7 @@ use quorate_machine::command::{
     CreateQueue, CreateSub, OnExhausted, OnFull, Order, Publish, PublishTo, QueueSettings, Settings, Start,
     StartKind, Tick, Transact, UpdateQueue, Verb,
 };
-use quorate_machine::limits::{CREDIT_MAX, ENTRY_ROWS};
+use quorate_machine::limits::{CREDIT_MAX, ENTRY_ROWS, TICK_ROWS};
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::Reply;
 use quorate_machine::work::Kind;
@@ -77,7 +77,7 @@ fn a_hundred_thousand_keys_that_are_due_at_once_are_several_entries() {
     assert_eq!(world.stat().delayed, 25 * BATCH);
     world.after(60_000);
     let entries = catch_up(&mut world);
-    assert!(entries > 30, "{entries}");
+    assert!(entries > 25 * BATCH * 4 / TICK_ROWS, "a keyed message is four rows or more: {entries}");
     assert_eq!((world.stat().ready, world.stat().delayed), (25 * BATCH, 0));
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
