@@ -27,6 +27,8 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct Progress {
     durable: Option<u64>,
+    /// See [`ShardLog::chores`].
+    chores: u64,
     /// Since when something waits for the disk and nothing got there.
     since: Option<Instant>,
     /// When a leader last spoke and Raft's own task did not answer in time: it waits for the disk, too, if it
@@ -35,6 +37,13 @@ struct Progress {
 }
 
 impl Progress {
+    /// A batch may wait for several syncs of a slow disk. Each of them shows that the disk does not hang.
+    fn note_chores(&mut self, chores: u64) {
+        if std::mem::replace(&mut self.chores, chores) != chores {
+            self.since = None;
+        }
+    }
+
     /// For how long nothing of what waits got to the disk, which has everything up to `durable` of a log that
     /// ends at
     /// `last`.
@@ -72,7 +81,11 @@ impl Health {
     pub fn report(&self) -> Report {
         let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
         let (durable, last) = (index(self.log.durable()), index(self.log.last()));
-        let stalled = self.progress.lock().look(durable, last, self.silent_after, Instant::now());
+        let stalled = {
+            let mut progress = self.progress.lock();
+            progress.note_chores(self.log.chores());
+            progress.look(durable, last, self.silent_after, Instant::now())
+        };
         let Room { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
         Report { free_bytes, reserve_bytes, waiting, stalled, drained: self.is_drained(), ahead_ms: 0 }
     }
@@ -129,7 +142,17 @@ mod tests {
     }
 
     #[test]
-    fn so_does_one_whose_vote_does_not_get_there() {
+    fn a_log_that_makes_segments_is_not_stalled() {
+        let (mut progress, mut now) = (Progress::default(), Instant::now());
+        for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
+            progress.note_chores(chores);
+            assert_eq!(progress.look(Some(7), Some(8), SECOND, now), waited * SECOND);
+            now += SECOND;
+        }
+    }
+
+    #[test]
+    fn a_log_stalls_when_its_vote_does_not_get_there() {
         let (mut progress, mut now) = (Progress::default(), Instant::now());
         for waited in 0..4 {
             progress.unanswered = Some(now);

@@ -30,6 +30,9 @@ const VOLUME_PARTS: u64 = 16;
 const KEPT_BYTES: u64 = 256 << 10;
 /// A batch that is longer takes no notice of what the file system writes besides.
 const SHORT_BYTES: u64 = 16 << 10;
+/// A segment that is made for a batch of this length holds so many of them.
+const LONG_BYTES: u64 = 8 << 20;
+const LONG_BATCHES: u64 = 4;
 
 /// How long a segment is, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -95,13 +98,13 @@ impl Files {
             }
         }
         while self.ready(bytes).next().is_none() {
-            match self.make(bytes) {
+            match self.make(bytes.max(self.shared_len(bytes))) {
                 Err(Failure::Full | Failure::DiskFull) if self.remove_shorter(bytes)? => {}
                 made => made?,
             }
         }
         if !frees && self.ready(0).count() == 1 {
-            self.make(0)?;
+            self.make(self.shared_len(bytes))?;
         }
         let Some(next) = self.ready(bytes).next() else { return Err(Failure::Full) };
         end_former_use(&self.free[next])?;
@@ -224,8 +227,18 @@ impl Files {
             _ => Failure::Fatal(Error::io("making a segment in", &self.dir, &error)),
         })?;
         self.free.push(Arc::new(segment));
+        self.room.note_chore();
         self.note();
         Ok(())
+    }
+
+    /// The length of a segment that several batches of so many bytes share; 0 unless they are long and there
+    /// is ample room. Making a segment and summing it up take three syncs.
+    fn shared_len(&self, bytes: u64) -> u64 {
+        let taken = self.live.read().bytes() + self.free_bytes();
+        let room = self.room.disk_free_bytes().min(self.room.max_bytes.saturating_sub(taken));
+        let shared = LONG_BATCHES * bytes + KEPT_BYTES;
+        if bytes >= LONG_BYTES && shared <= room / VOLUME_PARTS { shared } else { 0 }
     }
 
     /// How long the next segment is to be, if there is room for it.

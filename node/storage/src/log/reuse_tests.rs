@@ -113,6 +113,20 @@ fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
     assert_eq!(files.free.len(), 1, "one stays for a purge");
 }
 
+#[test]
+fn long_batches_share_a_segment_where_there_is_ample_room() {
+    const LONG: u64 = 9 << 20;
+    for (max_bytes, batches) in [(ALL, 4), (20 * LONG, 1)] {
+        let tmp = tempfile::tempdir().unwrap();
+        let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
+        let room = Arc::new(LogRoom::new(tmp.path().to_owned(), max_bytes, &runner));
+        let mut files = Files::new(tmp.path().to_owned(), Arc::default(), room, SegmentSize::of(0));
+        assert!(files.place(LONG, 0, false).is_ok());
+        assert_eq!(files.live.read().bytes() / LONG, batches);
+        assert_eq!(files.room.chores.load(std::sync::atomic::Ordering::Relaxed), 2, "one is kept ready");
+    }
+}
+
 /// Spoils a byte of the only payload that consists of this one.
 fn tear(dir: &Path, of: u8) {
     for (path, mut bytes) in files(dir) {

@@ -22,6 +22,8 @@ pub(crate) struct LogRoom {
     live: AtomicU64,
     /// Of those that have none, and what is left of the last one.
     inside: AtomicU64,
+    /// See [`ShardLog::chores`](super::ShardLog::chores).
+    pub chores: AtomicU64,
     /// What all segments may take together.
     pub max_bytes: u64,
     pub patience: Patience,
@@ -35,6 +37,7 @@ impl LogRoom {
             runner: Arc::clone(runner),
             live: AtomicU64::new(0),
             inside: AtomicU64::new(0),
+            chores: AtomicU64::new(0),
             max_bytes,
             patience: Patience::default(),
         }
@@ -44,6 +47,11 @@ impl LogRoom {
     pub fn note(&self, live: u64, inside: u64) {
         self.live.store(live, Ordering::Relaxed);
         self.inside.store(inside, Ordering::Relaxed);
+    }
+
+    /// Something else than a batch has reached the disk.
+    pub fn note_chore(&self) {
+        self.chores.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Asks the volume how full it is. It may block, so it is for disk actors.

@@ -93,6 +93,12 @@ impl ShardLog {
         *self.core.queued.borrow()
     }
 
+    /// How many segments and summaries have reached the disk. While this grows the disk works, also if
+    /// [`durable`](ShardLog::durable) stands still.
+    pub fn chores(&self) -> u64 {
+        self.core.room.chores.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// See [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes).
     pub fn queue_bytes_max(&self) -> u64 {
         self.core.options.queue_bytes

@@ -288,11 +288,13 @@ impl Writer {
 
     /// Writes the summary that was made, while nobody waits for it.
     fn write_summary(&mut self) {
-        if let Some((segment, summary)) = self.summary.take()
-            && let Err(error) = segment.write_end(&summary)
-        {
+        let Some((segment, summary)) = self.summary.take() else { return };
+        match segment.write_end(&summary) {
+            Ok(()) => self.core.room.note_chore(),
             // Its batches are read instead.
-            tracing::warn!(%error, path = %segment.path().display(), "its summary could not be written");
+            Err(error) => {
+                tracing::warn!(%error, path = %segment.path().display(), "its summary could not be written");
+            }
         }
     }
 
