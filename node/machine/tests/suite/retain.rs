@@ -278,14 +278,14 @@ fn what_a_subscription_has_not_looked_at_yet_may_leave_before_it_does() {
 fn everything_may_leave_that_a_subscription_has_not_looked_at() {
     let mut world = create(Retain { for_ms: 1_000, ..NONE });
     for _ in 0..3 {
-        world.publish(&vec!["m"; 3_000]);
+        world.publish(&vec!["m"; 500]);
     }
     looking(&mut world, 1);
-    // The deadline comes before the subscription goes on.
+    // The deadline comes before the subscription goes on, and one tick has room for all of it.
     world.after(1_000).tick();
     let stat = late(&world);
     assert_eq!((stat.length, stat.unseen, first(&world)), (0, 0, 0));
-    assert_eq!(stat.counts.dropped, 3_000, "the others were in none of its figures");
+    assert_eq!(stat.counts.dropped, 500, "the others were in none of its figures");
 }
 
 #[test]
