@@ -20,7 +20,7 @@ struct Order {
     card: String,
 }
 
-/// Begins a step: the order gets another status, unless it changes between this look at it and the commit.
+/// Starts a transaction that sets the status. It commits only if nobody has changed the status meanwhile.
 async fn step(job: &Job<Order>, status: &str) -> Result<Transaction, Error> {
     let key = format!("order/{}", job.value.id);
     let seen = job.client().kv().get(&key).await?;

@@ -184,22 +184,31 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         &["is no endpoint", "http://host:port", "QUORATE_ENDPOINT"],
     ),
     (&["stat", "q", "--timeout", "0"], 2, &["timeout must be longer than zero", "--timeout 1ms or more"]),
-    (&["stat", "q", "--timeout", "5"], 2, &["\"5\" is no duration; write 500ms, 5s"]),
+    (&["stat", "q", "--timeout", "5"], 2, &["a number with a unit, such as 500ms", "\"5\" is not"]),
     (
         &["stat", "q", "--namespace", "other"],
         1,
         &["there is no namespace \"other\"", "quorate namespace list"],
     ),
+    // Words of other brokers.
+    (&["queue", "declare", "x"], 2, &["no verb `declare`", "`quorate queue create`"]),
+    (&["receive", "q", "--ack"], 2, &["no option `--ack`", "acknowledges each message by default"]),
     // Settings.
     (
         &["queue", "create", "orders", "--lease", "5s", "--retain", "count:9"],
         1,
-        &["lease_ms is 30000 and not 5000, retain.count is 0 and not 9, retain.until_done", "queue update"],
+        &[
+            "lease_ms=30000 (you asked for 5000); it has retain.count=0 (you asked for 9); it has retain.until_done",
+            "queue update",
+        ],
     ),
     (
         &["sub", "create", "orders", "default", "--max-attempts", "3"],
         1,
-        &["max_attempts is 0 and not 3, on_exhausted is unset and not park (SUB", "quorate sub update"],
+        &[
+            "max_attempts=0 (you asked for 3); it has on_exhausted=unset (you asked for park) (SUB",
+            "quorate sub update",
+        ],
     ),
     (
         &["queue", "create", "x", "--lease", "10ms"],
@@ -226,12 +235,15 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     (
         &["queue", "create", "orders", "--order", "total"],
         1,
-        &["other settings; order is none and not total (QUEUE_EXISTS)", "delete the queue first"],
+        &["other settings; it has order=none (you asked for total) (QUEUE_EXISTS)", "delete the queue first"],
     ),
     (
         &["sub", "create", "orders", "billing", "--order", "key"],
         1,
-        &["other settings; order is none and not key, per_key_inflight", "delete the subscription first"],
+        &[
+            "other settings; it has order=none (you asked for key); it has per_key_inflight",
+            "delete the subscription first",
+        ],
     ),
     (&["sub", "delete", "q", "default"], 1, &["last subscription", "what to do:"]),
     (&["sub", "seek", "q", "default", "--to", "99"], 1, &["99 is out of range", "earliest or latest"]),

@@ -129,7 +129,9 @@ fn repeated_headers_are_all_shown() {
 #[test]
 fn a_command_says_early_that_nobody_answers() {
     let alone = Command::new("http://127.0.0.1:1", &["queue", "list", "--timeout", "10s"]).start();
-    until("a word about it", s(5), || alone.complained().contains("nobody answers yet").then_some(()));
+    until("a word about it", s(5), || {
+        alone.complained().contains("cannot connect to 127.0.0.1:1").then_some(())
+    });
     alone.wait().fails(4, &["no leader found within 10 s"]);
 }
 

@@ -23,9 +23,10 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
         Some(Value::String(text)) => text.clone(),
         Some(value) => value.to_string(),
     };
-    let each =
-        names.iter().map(|name| format!("{name} is {} and not {}", value(&there, name), value(&asked, name)));
-    failure.ask(&each.collect::<Vec<_>>().join(", "));
+    let each = names
+        .iter()
+        .map(|name| format!("it has {name}={} (you asked for {})", value(&there, name), value(&asked, name)));
+    failure.ask(&each.collect::<Vec<_>>().join("; "));
     let facts = failure.details.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     failure.details = facts.chain([(SETTINGS.to_owned(), names.join(" "))]).collect();
     failure
@@ -61,8 +62,8 @@ mod tests {
         let failure = told(refused(), asked.clone(), there);
         assert_eq!(
             failure.what,
-            "the queue \"q\" exists with other settings; filter is a and not unset, order is none and not total, \
-             retain.count is 0 and not 1 (QUEUE_EXISTS)"
+            "the queue \"q\" exists with other settings; it has filter=a (you asked for unset); \
+             it has order=none (you asked for total); it has retain.count=0 (you asked for 1) (QUEUE_EXISTS)"
         );
         assert_eq!(failure.details.get(SETTINGS), Some("filter order retain.count"));
         assert_eq!(failure.details.get("queue"), Some("q"));

@@ -145,9 +145,8 @@ fn action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct the option of that name; --help says what it may be".into(),
         Error::NoLeader { .. } => {
-            "start a cluster if none runs, such as `quorate dev`; if one runs, check that --endpoint, or the variable \
-             QUORATE_ENDPOINT, names its nodes, that a majority of them reach each other, and that this machine reaches the leader at the \
-             address above, which the node has from --advertise-client-addr"
+            "if no cluster runs, start one with `quorate dev`. Otherwise check --endpoint (or QUORATE_ENDPOINT). A majority of \
+             the nodes must reach each other, and this machine must reach the leader's --advertise-client-addr"
                 .into()
         }
         Error::Protocol(_) => {

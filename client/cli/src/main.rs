@@ -24,6 +24,7 @@ mod explain;
 mod failure;
 mod frame;
 mod grant;
+mod habits;
 mod health;
 mod help;
 #[cfg(feature = "node")]
@@ -195,7 +196,7 @@ Examples:
 "
     )]
     Kv(kv::Verb),
-    /// Exact figures of a queue.
+    /// Exact figures of one subscription of a queue: `default`, unless --sub names another.
     Stat(stat::Args),
     /// The cluster's members and their state.
     #[command(
@@ -326,7 +327,11 @@ Examples:
 
 /// Reads the command line, runs the verb, and says what went wrong if it did.
 fn main() -> ExitCode {
-    let matches = help::command().get_matches(); // clap exits with 2 for wrong usage
+    let matches = match help::command().try_get_matches() {
+        Ok(matches) => matches,
+        // clap exits with 2 for wrong usage.
+        Err(error) => return habits::explain(&error).unwrap_or_else(|| error.exit()).report(Format::Table),
+    };
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let typed = Typed::new(&matches);
     let options = Options::of(typed.given);

@@ -41,7 +41,8 @@ impl Connector for Patience {
                 && !is_known.swap(true, Ordering::Relaxed)
                 && let Some(why) = why
             {
-                warn(&format!("nobody answers yet at {to}: {why}; trying for {timeout} (--timeout)"));
+                let advice = "Does a cluster run there? `quorate dev` starts one";
+                warn(&format!("cannot connect to {to}: {why}; trying for {timeout} (--timeout). {advice}"));
             }
             connected
         })

@@ -14,7 +14,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     if text.contains('M') {
         return Err(format!("{text:?} could be minutes or months; write 10m or 10months"));
     }
-    humantime::parse_duration(text).map_err(|_| format!("{text:?} is no duration; write 500ms, 5s, 10m, 7d"))
+    humantime::parse_duration(text).map_err(|_| {
+        format!("a duration is a number with a unit, such as 500ms, 5s, 10m or 7d; {text:?} is not")
+    })
 }
 
 /// Reads a duration after which something is over.
@@ -31,7 +33,7 @@ pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String>
         text.split_once("..").ok_or_else(|| format!("{text:?} is no range of durations; write 1s..60s"))?;
     let (first, last) = (duration(first)?, duration(last)?);
     if first > last {
-        return Err(format!("{text:?} falls: the first duration must not be longer than the second"));
+        return Err(format!("the first duration of {text:?} must not be longer than the second"));
     }
     Ok((first, last))
 }

@@ -152,7 +152,7 @@ pub enum Refusal {
     #[error("the message at position {0} is not delayed any more")]
     NotDelayed(u64),
     /// A limit of the queue's settings is reached.
-    #[error("the queue is full: a subscription has {holds} of {limit} {what}, and the publish adds {more}")]
+    #[error("the queue is full: its limit is {limit} {what}, it holds {holds}, and the publish adds {more}")]
     QueueFull {
         /// What there is too much of: `messages` or `bytes`.
         what: &'static str,

@@ -1,0 +1,103 @@
+//! Words that people bring from other brokers, and what to type instead.
+//!
+//! The nearest spelling would mislead: it is `delete` for `declare`, and `--park` for `--ack`.
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::Failure;
+
+/// Verbs and options that Quorate does not have in the place where they were typed, and the advice for them.
+const HABITS: &[(&[&str], &str)] = &[
+    (&["produce", "send", "enqueue"], "use `quorate publish`"),
+    (&["consume", "subscribe", "dequeue"], "use `quorate receive`"),
+    (&["ack", "--ack"], "`quorate receive` acknowledges each message by default"),
+    (&["nack", "reject", "--nack", "--requeue"], "`quorate receive --retry` reports a message as failed"),
+    (&["declare"], "use `create`, as in `quorate queue create`"),
+    (&["create", "list", "delete"], "the noun comes first, as in `quorate queue create`"),
+    (&["topic", "topics", "stream", "--topic"], "a topic is a queue here: see `quorate queue`"),
+    (&["list_queues", "queues"], "use `quorate queue list`"),
+    (
+        &["exchange", "bind", "--exchange", "--routing-key"],
+        "bind a queue with `quorate queue create --route`, then publish to a subject with `quorate route`",
+    ),
+    (
+        &["group", "groups", "consumer-groups", "--group"],
+        "a consumer group is a subscription here: see `quorate sub create` and `quorate receive --sub`",
+    ),
+    (
+        &["dlq", "dead-letter", "--dlq", "--dead-letter", "--dead-letter-exchange"],
+        "a dead letter is parked in its queue: see `quorate parked list` and `quorate queue create --forward`",
+    ),
+    (
+        &["--partitions", "--partition"],
+        "there are no partitions: `quorate queue create --order key` keeps the order of each key",
+    ),
+    (&["--replication-factor", "--replicas"], "leave it out: each node of the cluster stores every queue"),
+    (&["--durable", "--persistent"], "leave it out: every queue and every message is durable"),
+    (&["--prefetch"], "use `quorate receive --credit`"),
+    (
+        &["--from-beginning", "--offset"],
+        "`quorate read --from` reads stored messages; `quorate sub seek` moves a subscription",
+    ),
+    (&["--bootstrap-server", "--broker-list"], "name the nodes with --endpoint"),
+    (
+        &["--order"],
+        "the order is fixed at creation: see `quorate queue create --order` and `quorate sub create --order`",
+    ),
+];
+
+/// The failure to report instead of this error, if the error is about one of the words.
+pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
+    let (context, kind) = match error.kind() {
+        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, "verb"),
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, "option"),
+        _ => return None,
+    };
+    let ContextValue::String(word) = error.get(context)? else { return None };
+    // A word without dashes that is no verb here is an argument too many, such as a body without quotes.
+    if word.starts_with("--") != (context == ContextKind::InvalidArg) {
+        return None;
+    }
+    let (_, advice) = HABITS.iter().find(|(words, _)| words.contains(&word.as_str()))?;
+    Some(Failure::usage(format!("this command has no {kind} `{word}`"), *advice))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::help::command;
+
+    fn advice(line: &str) -> Option<String> {
+        explain(&command().try_get_matches_from(line.split(' ')).unwrap_err()).map(|failure| failure.action)
+    }
+
+    #[test]
+    fn each_word_gets_its_advice() {
+        for (words, wanted) in HABITS {
+            for word in *words {
+                let verb = if word.starts_with("--") { "quorate stat q" } else { "quorate" };
+                assert_eq!(advice(&format!("{verb} {word}")).as_deref(), Some(*wanted), "{word}");
+            }
+        }
+        assert!(advice("quorate receive q --group=billing").is_some());
+    }
+
+    #[test]
+    fn other_mistakes_are_left_to_the_parser() {
+        for line in ["quorate queu list", "quorate publish q please send", "quorate stat q --outptu json"] {
+            assert_eq!(advice(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn each_advised_verb_and_option_exists() {
+        let root = command();
+        let quoted = HABITS.iter().flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
+        for line in quoted.filter_map(|line| line.strip_prefix("quorate ")) {
+            line.split(' ').fold(&root, |verb, word| match word.strip_prefix("--") {
+                Some(long) if verb.get_arguments().any(|arg| arg.get_long() == Some(long)) => verb,
+                _ => verb.find_subcommand(word).unwrap_or_else(|| panic!("{word} of `quorate {line}`")),
+            });
+        }
+    }
+}
