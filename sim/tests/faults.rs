@@ -4,7 +4,7 @@
 //! `faults` runs them all, `faults <seed> <seconds> <number>…` one without the faults of these numbers,
 //! `faults unanswered` the deaths between commit and answer, `faults astray` nodes that apply otherwise than
 //! the others, `faults ill` disks that hang or run full, `faults reuse` writes that are lost where the log
-//! goes on in a segment that it has used before.
+//! goes on in a segment that it has used before, `faults spared` a follower with little room.
 
 mod abreast;
 
@@ -12,6 +12,7 @@ use std::process::{Command, ExitCode};
 
 use abreast::abreast;
 use quorate_sim::faults::reuse::{Lost, Start};
+use quorate_sim::faults::spared::Spared;
 
 quorate_sim::interpose!();
 
@@ -30,6 +31,7 @@ fn main() -> ExitCode {
         (_, Some("ill")) => tell(in_directory(|dir| ill(&arguments[1..], dir))),
         (_, Some("astray")) => tell(in_directory(|dir| astray(&arguments[1..], dir))),
         (_, Some("reuse")) => tell(in_directory(|dir| reuse(&arguments[1..], dir))),
+        (_, Some("spared")) => tell(in_directory(|dir| spared(&arguments[1..], dir))),
         _ => all(),
     }
 }
@@ -62,7 +64,18 @@ fn astray(how: &[String], dir: &std::path::Path) -> Result<String, String> {
 fn ill(how: &[String], dir: &std::path::Path) -> Result<String, String> {
     let ill = how.first().and_then(|name| quorate_sim::faults::ill::Ill::named(name));
     let unseen = how.contains(&"unseen".to_owned());
-    match quorate_sim::faults::ill::run(ill.ok_or("which disk?")?, unseen, dir) {
+    fails_if_unseen(quorate_sim::faults::ill::run(ill.ok_or("which disk?")?, unseen, dir), unseen)
+}
+
+/// What happens to the follower; and whether nothing is done about it.
+fn spared(how: &[String], dir: &std::path::Path) -> Result<String, String> {
+    let spared = if how.contains(&"behind".to_owned()) { Spared::Behind } else { Spared::NewLeader };
+    let unseen = how.contains(&"unseen".to_owned());
+    fails_if_unseen(quorate_sim::faults::spared::run(spared, unseen, dir), unseen)
+}
+
+fn fails_if_unseen(result: Result<String, String>, unseen: bool) -> Result<String, String> {
+    match result {
         done if !unseen => done,
         Err(why) => Ok(format!("nothing was done, and {why}")),
         Ok(done) => Err(format!("nothing was done, and all was well: {done}")),
@@ -98,6 +111,9 @@ fn all() -> ExitCode {
     runs.extend(["leader", "follower", "unseen"].map(|how| format!("astray {how}")));
     for how in ["leader-hangs", "leader-blocked", "follower-hangs", "follower-full", "followers-full"] {
         runs.extend([format!("ill {how}"), format!("ill {how} unseen")]);
+    }
+    for how in ["behind", "new-leader"] {
+        runs.extend([format!("spared {how}"), format!("spared {how} unseen")]);
     }
     runs.extend(["erase", "erase unseen", "summary", "summary unseen"].map(|how| format!("reuse {how}")));
     runs.extend((0..SEEDS).map(|seed| format!("{seed} {SECONDS}")));

@@ -71,7 +71,8 @@ impl Watch {
         let mut reports = replica.reports().within(silent_after);
         reports.insert(replica.node_id(), own);
         let membership = replica.membership();
-        let (leads_for, blocked_after) = (leads_since.elapsed(), settings.log_blocked_after());
+        let leads_for = leads_since.elapsed();
+        let blocked_after = settings.log_blocked_after(replica.log().writing_bytes());
         let is_blocked = replica.health().is_log_full()
             && own.is_stalled(blocked_after)
             && leads_for >= settings.settled_after();

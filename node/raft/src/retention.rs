@@ -72,6 +72,7 @@ impl Spared {
     /// lags further gets a snapshot, too.
     async fn look(&mut self, replica: &Replica) -> Result<(), Error> {
         let Some(began) = self.began(replica) else { return Ok(()) };
+        let began = if planted(Bug::FullFollowerForgotten) { 0 } else { began };
         if self.at.is_some_and(|at| at.elapsed() < SPARED_SNAPSHOT_INTERVAL) {
             return Ok(());
         }

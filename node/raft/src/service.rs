@@ -1,5 +1,6 @@
 //! The incoming half: the peer API, which checks who is speaking and hands over to the shard's replica.
 
+mod brake;
 mod convert;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use crate::reports::report_to_wire;
 use crate::state_machine::Raft;
 use crate::types::{LogId, Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{agreement, snapshot, unanswered};
+use brake::Brake;
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
 
 /// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
@@ -315,6 +317,8 @@ impl Peer for PeerApi {
         }
         let gate = replica.gate().clone();
         let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
+        let brake = Brake::new(replica.clone());
+        brake.pass(first.encoded_len()).await;
         taken.take(first.encoded_len()).await;
         let first = append_request(first, &gate)?;
         replica.heard().note(&first.vote);
@@ -323,11 +327,13 @@ impl Peer for PeerApi {
         // taken stays with the leader, or on its way here.
         let rest = requests
             .then(move |request| {
-                let (log, gate, taken) = (log.clone(), gate.clone(), taken.clone());
+                let (log, gate, taken, brake) = (log.clone(), gate.clone(), taken.clone(), brake.clone());
                 async move {
                     let request = request?;
+                    let bytes = request.encoded_len();
                     log.ready().await;
-                    match taken.take(request.encoded_len()).await {
+                    brake.pass(bytes).await;
+                    match taken.take(bytes).await {
                         true => append_request(request, &gate),
                         false => Err(Status::cancelled("the leader is not there any more")),
                     }

@@ -9,6 +9,9 @@ use quorate_simpoint::{Bug, planted};
 use crate::error::Error;
 use crate::peers::{PEER_MESSAGE_BYTES_MAX, READ_ENTRIES_MAX};
 
+/// A volume that writes so fast is slow, and does not hang.
+const SLOW_BYTES_PER_SECOND: u64 = 32 << 20;
+
 /// Times and sizes of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -57,9 +60,10 @@ impl Settings {
         Duration::from_millis(2 * self.election_ms_max)
     }
 
-    /// A log that takes no more is blocked when for so long nothing got to its disk.
-    pub(crate) fn log_blocked_after(&self) -> Duration {
-        self.log_stall_after / 10
+    /// A log that takes no more is blocked when for so long nothing got to its disk. A long write gets the
+    /// time that a slow volume needs for it.
+    pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {
+        self.log_stall_after / 10 + Duration::from_millis(writing_bytes * 1000 / SLOW_BYTES_PER_SECOND)
     }
 
     /// A leader is not asked to let another lead because its log is blocked before it has led for so long:

@@ -133,6 +133,10 @@ bugs! {
     LaggardHoldsLog = "laggard-holds-log", "P12";
     /// A follower that nobody needs is sent entries until its disk is full to the last byte.
     FullFollowerFed = "full-follower-fed", "P11";
+    /// A follower that is nearly full stores all that arrives before its leader has its report.
+    FullFollowerHurries = "full-follower-hurries", "P11";
+    /// A new leader waits to learn where the log of a full follower ends, and so offers it no snapshot.
+    FullFollowerForgotten = "full-follower-forgotten", "P11";
 
     // The machine.
     /// Deadlines fall due by the clock of the node that applies the tick.

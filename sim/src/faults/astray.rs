@@ -17,7 +17,7 @@ use crate::world::{Cause, ClientHost, Phase, World};
 /// All that has to happen happens within this.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-async fn publish(host: Rc<ClientHost>) {
+pub(super) async fn publish(host: Rc<ClientHost>) {
     let Ok(client) = host.connect(Duration::from_secs(2)) else { return };
     while client.queues().create("q", quorate_client::QueueSettings::default()).await.is_err() {}
     loop {

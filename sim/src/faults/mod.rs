@@ -17,6 +17,7 @@ mod process;
 mod raft;
 pub mod reuse;
 pub mod smoke;
+pub mod spared;
 pub mod unanswered;
 
 use std::collections::BTreeMap;

@@ -111,6 +111,7 @@ impl Log {
             _lock: lock,
             shards: Mutex::new(shards),
             stopped: OnceLock::new(),
+            writing: 0.into(),
             queued: watch::Sender::new(0),
             meters: Meters::default(),
         });

@@ -73,6 +73,7 @@ fn a_full_volume_is_waited_for_and_what_is_purged_is_room_again() {
         assert!(last > 35, "the segment is used to its end: {last}");
         let room = shard.room();
         assert!(room.waiting && !room.admits(0) && room.free_bytes < MIB, "{room:?}");
+        assert!((100_000..=shard.queued_bytes()).contains(&shard.writing_bytes()), "that write is under way");
         volume.0.store(64 * MIB, Ordering::Relaxed);
         tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1)).await.unwrap().unwrap();
         assert!(!shard.room().waiting);

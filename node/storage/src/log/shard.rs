@@ -1,6 +1,7 @@
 //! The calls on one shard's log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::{mpsc, oneshot};
@@ -93,10 +94,15 @@ impl ShardLog {
         *self.core.queued.borrow()
     }
 
+    /// Those of the [queued bytes](ShardLog::queued_bytes) that are in the write under way.
+    pub fn writing_bytes(&self) -> u64 {
+        self.core.writing.load(Ordering::Relaxed)
+    }
+
     /// How many segments and summaries have reached the disk. While this grows the disk works, also if
     /// [`durable`](ShardLog::durable) stands still.
     pub fn chores(&self) -> u64 {
-        self.core.room.chores.load(std::sync::atomic::Ordering::Relaxed)
+        self.core.room.chores.load(Ordering::Relaxed)
     }
 
     /// See [`LogOptions::queue_bytes`](super::LogOptions::queue_bytes).

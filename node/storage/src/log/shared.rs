@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -29,6 +30,8 @@ pub(crate) struct Core {
     pub stopped: OnceLock<Error>,
     /// Encoded bytes on their way to the disk.
     pub queued: watch::Sender<u64>,
+    /// Those of them that are in the write under way.
+    pub writing: AtomicU64,
     pub meters: Meters,
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_simpoint::{Bug, buggify, planted};
@@ -138,6 +139,7 @@ impl Writer {
 
     async fn write(&mut self, batch: Vec<Job>) -> Result<(), Error> {
         let bytes = batch.iter().map(Job::bytes).sum();
+        self.core.writing.store(bytes, Ordering::Relaxed);
         if buggify("storage/writer/late_write") {
             self.runner.pause(LATE).await;
         }
@@ -165,6 +167,7 @@ impl Writer {
             self.core.meters.synced.note(us);
             self.core.meters.grouped.note(appends);
         }
+        self.core.writing.store(0, Ordering::Relaxed);
         self.core.queued.send_modify(|queued| *queued -= bytes);
         if buggify("storage/writer/late_callbacks") {
             self.runner.pause(LATE).await;

@@ -1,0 +1,95 @@
+//! Shows, each on a world of its own, that a follower with little room keeps some of it and comes back; and
+//! that it would be seen if it did not.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_raft::Replica;
+use quorate_simpoint::Bug;
+
+use super::astray::{self, until};
+use super::{ill, leader};
+use crate::disk::Loss;
+use crate::interpose;
+use crate::plan::{Kind, Plan};
+use crate::probe::Points;
+use crate::world::World;
+
+const MIB: u64 = 1 << 20;
+
+/// What happens to the follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spared {
+    /// It was down, and lacks more than it has room for. All of that could arrive between two heartbeats.
+    Behind,
+    /// Another node begins to lead, which never sends it an entry.
+    NewLeader,
+}
+
+/// Three nodes, one of which has little room; `unseen`: nothing is done about it.
+///
+/// # Errors
+/// If all is not well.
+pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
+    interpose::arm(1).map_err(|e| e.to_string())?;
+    let mut plan = Plan::of_kinds(1, 3, &[] as &[Kind], Duration::ZERO);
+    plan.thin_disks.clear();
+    // No purge for the sake of the log's bound may make the follower need a snapshot.
+    plan.raft.log_bytes_max = 512 * MIB;
+    let mut world = World::new(&plan.world(dir, 1));
+    let bug = if spared == Spared::Behind { Bug::FullFollowerHurries } else { Bug::FullFollowerForgotten };
+    let points = Points::with_bugs(1, false, unseen.then_some(bug).into_iter().collect(), || 1, |_, _| {});
+    let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
+    let client = Rc::clone(&world.clients[0]);
+    match spared {
+        Spared::Behind => world.clients[0].assign(move || ill::publish(Rc::clone(&client), None)),
+        Spared::NewLeader => world.clients[0].assign(move || astray::publish(Rc::clone(&client))),
+    }
+    (0..3).for_each(|node| world.start(node));
+    until(&mut world, "a leader", |world| leader(world).is_some())?;
+    pass(&mut world, Duration::from_secs(2))?;
+    world.start_client(0);
+    let led = leader(&world).ok_or("no leader")?;
+    match spared {
+        Spared::Behind => behind(&mut world, led, (led + 1) % 3),
+        Spared::NewLeader => new_leader(&mut world, led, (led + 1) % 3),
+    }
+}
+
+fn behind(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+    world.crash(follower, Loss::Nothing);
+    until(world, "a backlog", |world| replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB))?;
+    world.nodes[follower].space.leave(20 * MIB);
+    world.start(follower);
+    pass(world, Duration::from_secs(5))?;
+    let room = replica(world, follower).ok_or("the follower does not run")?.log().room();
+    let told =
+        format!("the follower has room for {} KiB, and waits: {}", room.free_bytes >> 10, room.waiting);
+    if room.waiting || room.free_bytes < room.reserve_bytes / 2 { Err(told) } else { Ok(told) }
+}
+
+fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+    let purged = |world: &World| replica(world, follower).and_then(|it| it.log().purged()).map(|id| id.index);
+    world.nodes[follower].space.leave(6 * MIB);
+    until(world, "a snapshot of the first leader", |world| purged(world).is_some())?;
+    // So it answers no search that the new leader begins before it has the follower's report.
+    world.nodes[follower].stall_disk(true);
+    // The leader hands over, because it is short of room.
+    world.nodes[led].space.leave(10 * MIB);
+    until(world, "another leader", |world| leader(world).is_some_and(|now| now != led))?;
+    let mark = replica(world, led).map(|led| led.last_index());
+    pass(world, Duration::from_secs(1))?;
+    world.nodes[follower].stall_disk(false);
+    until(world, "a snapshot of the new leader", |world| purged(world) >= mark)?;
+    Ok("the follower has a snapshot of the new leader".into())
+}
+
+fn replica(world: &World, node: usize) -> Option<Replica> {
+    world.nodes[node].shard().map(|shard| shard.replica)
+}
+
+fn pass(world: &mut World, time: Duration) -> Result<(), String> {
+    let end = world.elapsed() + time;
+    until(world, "some time", |world| world.elapsed() >= end)
+}
