@@ -58,37 +58,7 @@ pub struct Stall {
     dir: TempDir,
 }
 
-const SOURCE: &str = r#"
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <fcntl.h>
-#include <stdarg.h>
-#include <stdlib.h>
-#include <unistd.h>
-static void stall(void) {
-    const char *file = getenv("STALL_FILE");
-    while (file && access(file, F_OK) == 0) usleep(20000);
-}
-int fdatasync(int fd) { static int (*next)(int); if (!next) next = dlsym(RTLD_NEXT, "fdatasync"); stall(); return next(fd); }
-ssize_t pwrite64(int fd, const void *bytes, size_t len, off64_t at) {
-    static ssize_t (*next)(int, const void *, size_t, off64_t);
-    if (!next) next = dlsym(RTLD_NEXT, "pwrite64");
-    if (fcntl(fd, F_GETFL) & O_DSYNC) stall();
-    return next(fd, bytes, len, at);
-}
-int fsync(int fd) { static int (*next)(int); if (!next) next = dlsym(RTLD_NEXT, "fsync"); stall(); return next(fd); }
-int open64(const char *path, int flags, ...) {
-    static int (*next)(const char *, int, ...);
-    if (!next) next = dlsym(RTLD_NEXT, "open64");
-    if (flags & O_DIRECT && getenv("NO_DIRECT")) return errno = EINVAL, -1;
-    va_list rest;
-    va_start(rest, flags);
-    int mode = flags & O_CREAT || (flags & O_TMPFILE) == O_TMPFILE ? va_arg(rest, int) : 0;
-    va_end(rest);
-    return next(path, flags, mode);
-}
-"#;
+const SOURCE: &str = include_str!("stall.c");
 
 impl Stall {
     /// The library, if there is a compiler for C.
