@@ -34,28 +34,35 @@ pub fn act_of(verb: &Verb) -> Option<(Act, &str, String)> {
             (act, &one.namespace, of_sub(&one.queue, &one.subscription))
         }
         Verb::Reschedule(one) => (Act::RescheduleMessage, &one.namespace, one.queue.clone()),
-        _ => return act_of_cluster(verb).map(|(act, subject)| (act, "", subject)),
+        Verb::PutUser(one) => {
+            let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
+            return Some((change(one.revision == 0, one.user.is_none(), acts), "", one.name.clone()));
+        }
+        Verb::PutNamespace(one) => {
+            let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
+            return Some((change(one.revision == 0, one.quotas.is_none(), acts), "", one.name.clone()));
+        }
+        Verb::Note(one) => return Some((one.act(), "", one.subject.clone())),
+        // The daily work of clients.
+        Verb::OpenProducer(_)
+        | Verb::CloseProducer(_)
+        | Verb::Publish(_)
+        | Verb::Attach(_)
+        | Verb::Credit(_)
+        | Verb::Detach(_)
+        | Verb::Settle(_)
+        | Verb::Transact(_) => return None,
+        // The leader's own. Where somebody has asked for it, a note records that.
+        Verb::Tick(_) | Verb::GiveNodeIds(_) | Verb::RaiseVersion(_) | Verb::BeginEpoch(_) => return None,
     };
     Some((act, if namespace.is_empty() { "default" } else { namespace }, subject))
 }
 
-fn act_of_cluster(verb: &Verb) -> Option<(Act, String)> {
-    let change = |is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]| match (is_new, is_gone) {
+fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
+    match (is_new, is_gone) {
         (_, true) => delete,
         (true, false) => create,
         (false, false) => update,
-    };
-    match verb {
-        Verb::PutUser(one) => {
-            let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
-            Some((change(one.revision == 0, one.user.is_none(), acts), one.name.clone()))
-        }
-        Verb::PutNamespace(one) => {
-            let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
-            Some((change(one.revision == 0, one.quotas.is_none(), acts), one.name.clone()))
-        }
-        Verb::Note(one) => Some((one.act(), one.subject.clone())),
-        _ => None,
     }
 }
 

@@ -53,6 +53,17 @@ fn what(verb: &Verb) -> Option<(Act, String, String)> {
         Verb::PutNamespace(one) if one.revision == 0 => (Act::CreateNamespace, nowhere, one.name.clone()),
         Verb::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
         Verb::Note(one) => (one.act(), nowhere, one.subject.clone()),
-        _ => return None,
+        Verb::OpenProducer(_)
+        | Verb::CloseProducer(_)
+        | Verb::Publish(_)
+        | Verb::Attach(_)
+        | Verb::Credit(_)
+        | Verb::Detach(_)
+        | Verb::Settle(_)
+        | Verb::Transact(_)
+        | Verb::Tick(_)
+        | Verb::GiveNodeIds(_)
+        | Verb::RaiseVersion(_)
+        | Verb::BeginEpoch(_) => return None,
     })
 }

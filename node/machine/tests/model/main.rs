@@ -23,7 +23,8 @@ mod users;
 #[allow(dead_code, reason = "each test uses its part")]
 mod verbs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use ops::Op;
@@ -213,6 +214,8 @@ fn failed(problem: String) -> TestCaseError {
     TestCaseError::fail(problem)
 }
 
+static VERBS: LazyLock<BTreeSet<String>> = LazyLock::new(verbs::all);
+
 /// Carries out entries by the model and, if there is one, by the machine.
 fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
     let (mut naive, mut names) = (Naive::default(), rules::Names::default());
@@ -226,6 +229,10 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         for op in &entry.ops {
             let verb = op.resolve(&naive);
             verbs.push(verb.clone());
+            // Only the run without a machine is there to count, and naming a verb takes time.
+            if machine.is_none() {
+                tally::add(tally, VERBS.get(&verbs::name(&verb)).expect("it is declared"), 1);
+            }
             let mut after = None;
             if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&verb)) {
                 let (steps, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
@@ -323,17 +330,7 @@ fn the_search_meets_every_case() {
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-}
-
-#[test]
-fn every_verb_is_drawn() {
-    let files =
-        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/model")).expect("this directory");
-    let texts =
-        files.map(|file| std::fs::read_to_string(file.expect("a file").path()).expect("a source file"));
-    let text: String = texts.collect();
-    let missing: Vec<String> =
-        verbs::all().into_iter().filter(|verb| !text.contains(&format!("Verb::{verb}("))).collect();
+    let missing: Vec<&String> = VERBS.iter().filter(|verb| !tally.contains_key(verb.as_str())).collect();
     assert!(
         missing.is_empty(),
         "the model draws none of these, so it holds nothing against them: {missing:?}"

@@ -64,7 +64,18 @@ pub fn placed(mut verb: Verb) -> Verb {
             let publishes = one.publish.iter_mut().map(|publish| &mut publish.queue);
             (&mut one.namespace, settles.chain(publishes).collect())
         }
-        _ => return verb,
+        Verb::OpenProducer(_)
+        | Verb::CloseProducer(_)
+        | Verb::Credit(_)
+        | Verb::Detach(_)
+        | Verb::Settle(_)
+        | Verb::Tick(_)
+        | Verb::GiveNodeIds(_)
+        | Verb::RaiseVersion(_)
+        | Verb::BeginEpoch(_)
+        | Verb::PutUser(_)
+        | Verb::PutNamespace(_)
+        | Verb::Note(_) => return verb,
     };
     for queue in queues {
         if let (other @ ("shop" | "bank"), name) = parts(queue) {

@@ -2,14 +2,15 @@
 //! bounded (P12). `--nocapture` prints the rows; `cargo test --release -p quorate-machine --test
 //! suite bounded_verbs -- --ignored --nocapture` prints the time that they take.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::common::{Clock, World, attach, held_singly, untimed};
+use crate::common::{Clock, World, attach, held_singly, untimed, verbs};
 use bytes::Bytes;
 use quorate_machine::command::{
-    Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Order, Outcome, Publish, PublishTo, Purge,
-    Put, QueueSettings, Reschedule, Retain, Seek, Selector, Settings, Settle, SettleLease, SettleRange,
-    Start, StartKind, Tick, Transact, Unpark, UpdateQueue, Verb,
+    Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Order, Outcome, Pause, Publish, PublishTo,
+    Purge, Put, QueueSettings, Reschedule, Retain, Seek, Selector, Settings, Settle, SettleLease,
+    SettleRange, Start, StartKind, Tick, Transact, Unpark, UpdateQueue, Verb,
 };
 use quorate_machine::limits::{
     CREDIT_MAX, ENTRY_ROWS, PUBLISH_MESSAGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX,
@@ -164,6 +165,7 @@ fn cases(world: &World) -> Vec<(&'static str, Verb)> {
             "seek",
             Verb::Seek(Seek { queue: queue(), name: "sub-1".into(), to: earliest(), ..Seek::default() }),
         ),
+        ("pause", Verb::Pause(Pause { queue: queue(), paused: true, ..Pause::default() })),
         ("purge", Verb::Purge(Purge { name: name(), ..Purge::default() })),
         (
             "delete a subscription",
@@ -220,6 +222,32 @@ fn no_verb_touches_more_rows_than_an_entry_may() {
         assert!(rows <= ROWS_MAX, "{verb}, {name}: {rows} rows");
     });
     assert!(most > ENTRY_ROWS, "it was not much: {most}");
+}
+
+/// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
+const FEW_ROWS: [&str; 10] = [
+    "BeginEpoch",
+    "CloseProducer",
+    "CreateQueue",
+    "GiveNodeIds",
+    "Note",
+    "OpenProducer",
+    "PutNamespace",
+    "PutUser",
+    "RaiseVersion",
+    "UpdateSub",
+];
+
+#[test]
+fn every_verb_has_a_case_or_touches_few_rows() {
+    let cases = cases(&world(4096, 0)).into_iter().map(|(_, verb)| verb).chain([Verb::Tick(Tick {})]);
+    let known: BTreeSet<String> =
+        cases.map(|verb| verbs::name(&verb)).chain(FEW_ROWS.map(str::to_owned)).collect();
+    let missing: Vec<String> = verbs::all().difference(&known).cloned().collect();
+    assert!(
+        missing.is_empty(),
+        "add one at its largest to `cases` here, or name it in `FEW_ROWS`: {missing:?}"
+    );
 }
 
 /// How long it takes: figures for the documents, and of a release build a verdict.
