@@ -37,6 +37,10 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     plan.thin_disks.clear();
     // No purge for the sake of the log's bound may make the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
+    if spared == Spared::Behind {
+        // Simulated links and disks need a second for what fast ones carry between two heartbeats.
+        (plan.raft.heartbeat_ms, plan.raft.election_ms_min, plan.raft.election_ms_max) = (1000, 2000, 3000);
+    }
     let mut world = World::new(&plan.world(dir, 1));
     let bug = if spared == Spared::Behind { Bug::FullFollowerHurries } else { Bug::FullFollowerForgotten };
     let points = Points::with_bugs(1, false, unseen.then_some(bug).into_iter().collect(), || 1, |_, _| {});
