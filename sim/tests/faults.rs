@@ -69,7 +69,11 @@ fn ill(how: &[String], dir: &std::path::Path) -> Result<String, String> {
 
 /// What happens to the follower; and whether nothing is done about it.
 fn spared(how: &[String], dir: &std::path::Path) -> Result<String, String> {
-    let spared = if how.contains(&"behind".to_owned()) { Spared::Behind } else { Spared::NewLeader };
+    let spared = match how.first().map(String::as_str) {
+        Some("behind") => Spared::Behind,
+        Some("needed") => Spared::Needed,
+        _ => Spared::NewLeader,
+    };
     let unseen = how.contains(&"unseen".to_owned());
     fails_if_unseen(quorate_sim::faults::spared::run(spared, unseen, dir), unseen)
 }
@@ -112,7 +116,7 @@ fn all() -> ExitCode {
     for how in ["leader-hangs", "leader-blocked", "follower-hangs", "follower-full", "followers-full"] {
         runs.extend([format!("ill {how}"), format!("ill {how} unseen")]);
     }
-    for how in ["behind", "new-leader"] {
+    for how in ["behind", "needed", "new-leader"] {
         runs.extend([format!("spared {how}"), format!("spared {how} unseen")]);
     }
     runs.extend(["erase", "erase unseen", "summary", "summary unseen"].map(|how| format!("reuse {how}")));

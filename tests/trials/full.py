@@ -72,7 +72,7 @@ def trial(kind: str, sizes: list[int]):
         subprocess.run(drain, stdout=subprocess.DEVNULL, check=True, timeout=120)
         yield f"{length} messages drained", length >= confirmed and nodes.stat("q")["length"] == 0
         until("room for a publish", 60, lambda: nodes.attempt("publish", "q", "again").returncode == 0)
-        until("all nodes to catch up", 90, lambda: all(nodes.has_caught_up(name) for name in NAMES))
+        until("all nodes to catch up", 45, lambda: all(nodes.has_caught_up(name) for name in NAMES))
         yield "publishing goes on, all nodes have caught up, and no process has ended", nodes.are_running()
 
 

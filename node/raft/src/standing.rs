@@ -123,18 +123,22 @@ impl Voters<'_> {
     }
 
     /// Which followers are sent nothing more, being nearly full: those that no majority needs. Where not all
-    /// can be spared, those that are `already`, then those with the least room.
-    pub fn spared(&self, already: &BTreeSet<u64>) -> BTreeSet<u64> {
+    /// can be spared, first those that lack more than they have room for: they would be filled in vain. Then
+    /// those that are spared `already`, then those with the least room. `fits` tells whether all that a
+    /// follower lacks fits into so many bytes.
+    pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(u64, u64) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports.get(id).is_some_and(|report| !report.waiting && !report.is_stalled(self.stall_after))
         };
         let followers = self.reports.iter().filter(|(id, _)| **id != self.leader);
         let nearly_full = followers.filter(|(id, report)| report.is_nearly_full(already.contains(id)));
-        let mut nearly_full: Vec<(bool, u64, u64)> =
-            nearly_full.map(|(id, report)| (!already.contains(id), report.free_bytes, *id)).collect();
+        let rank = |(id, Report { free_bytes, .. }): (&u64, &Report)| {
+            (fits(*id, *free_bytes), !already.contains(id), *free_bytes, *id)
+        };
+        let mut nearly_full: Vec<(bool, bool, u64, u64)> = nearly_full.map(rank).collect();
         nearly_full.sort_unstable();
         let mut spared = BTreeSet::new();
-        for (_, _, id) in nearly_full {
+        for (.., id) in nearly_full {
             spared.insert(id);
             let is_enough = |set: &BTreeSet<u64>| {
                 set.iter().filter(|id| is_able(id) && !spared.contains(id)).count() > set.len() / 2
@@ -180,6 +184,8 @@ mod tests {
 
     const STALL: Duration = Duration::from_secs(5);
     const RESERVE: u64 = 100;
+    /// A follower with so much room lacks more than that.
+    const TOO_LITTLE: u64 = 33;
 
     fn with(free_bytes: u64) -> Report {
         Report { free_bytes, reserve_bytes: RESERVE, ..Report::default() }
@@ -275,7 +281,10 @@ mod tests {
             stall_after: STALL,
             blocked: None,
         };
-        voters.spared(&already.iter().copied().collect()).into_iter().collect()
+        voters
+            .spared(&already.iter().copied().collect(), |_, free_bytes| free_bytes != TOO_LITTLE)
+            .into_iter()
+            .collect()
     }
 
     #[test]
@@ -294,6 +303,7 @@ mod tests {
         let (room, less, hung) = (Some(with(500)), Some(with(49)), Some(stalled(500)));
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[]), [3], "the fullest");
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[2]), [2], "who is spared already");
+        assert_eq!(spared(&[room, Some(with(20)), Some(with(TOO_LITTLE))], &[2]), [3], "who cannot catch up");
         assert_eq!(spared(&[less, less, less, less, less], &[5]), [2, 5]);
         assert_eq!(spared(&[room, hung, less], &[]), NOBODY, "instead of one that hangs");
         assert_eq!(spared(&[room, None, less], &[3]), NOBODY, "or says nothing");
@@ -313,7 +323,7 @@ mod tests {
             stall_after: STALL,
             blocked: None,
         };
-        assert_eq!(voters.spared(&BTreeSet::new()), [3, 4].into());
+        assert_eq!(voters.spared(&BTreeSet::new(), |_, _| true), [3, 4].into());
     }
 
     fn successor(reports: &[Report], matched: &[u64]) -> Option<u64> {

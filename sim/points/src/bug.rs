@@ -135,6 +135,8 @@ bugs! {
     FullFollowerFed = "full-follower-fed", "P11";
     /// A follower that is nearly full stores all that arrives before its leader has its report.
     FullFollowerHurries = "full-follower-hurries", "P11";
+    /// Of two followers that are nearly full, the one with more room is fed, however much it lacks.
+    FullFollowerPreferred = "full-follower-preferred", "P11";
     /// A new leader waits to learn where the log of a full follower ends, and so offers it no snapshot.
     FullFollowerForgotten = "full-follower-forgotten", "P11";
 

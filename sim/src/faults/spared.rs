@@ -23,6 +23,8 @@ const MIB: u64 = 1 << 20;
 pub enum Spared {
     /// It was down, and lacks more than it has room for. All of that could arrive between two heartbeats.
     Behind,
+    /// It is behind like that, and a new leader needs either it or the old leader, which has even less room.
+    Needed,
     /// Another node begins to lead, which never sends it an entry.
     NewLeader,
 }
@@ -37,17 +39,23 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     plan.thin_disks.clear();
     // No purge for the sake of the log's bound may make the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
-    if spared == Spared::Behind {
+    if spared != Spared::NewLeader {
         // Simulated links and disks need a second for what fast ones carry between two heartbeats.
         (plan.raft.heartbeat_ms, plan.raft.election_ms_min, plan.raft.election_ms_max) = (1000, 2000, 3000);
     }
     let mut world = World::new(&plan.world(dir, 1));
-    let bug = if spared == Spared::Behind { Bug::FullFollowerHurries } else { Bug::FullFollowerForgotten };
+    let bug = match spared {
+        Spared::Behind => Bug::FullFollowerHurries,
+        Spared::Needed => Bug::FullFollowerPreferred,
+        Spared::NewLeader => Bug::FullFollowerForgotten,
+    };
     let points = Points::with_bugs(1, false, unseen.then_some(bug).into_iter().collect(), || 1, |_, _| {});
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let client = Rc::clone(&world.clients[0]);
     match spared {
-        Spared::Behind => world.clients[0].assign(move || ill::publish(Rc::clone(&client), None)),
+        Spared::Behind | Spared::Needed => {
+            world.clients[0].assign(move || ill::publish(Rc::clone(&client), None))
+        }
         Spared::NewLeader => world.clients[0].assign(move || astray::publish(Rc::clone(&client))),
     }
     (0..3).for_each(|node| world.start(node));
@@ -57,6 +65,7 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     let led = leader(&world).ok_or("no leader")?;
     match spared {
         Spared::Behind => behind(&mut world, led, (led + 1) % 3),
+        Spared::Needed => needed(&mut world, led, (led + 1) % 3),
         Spared::NewLeader => new_leader(&mut world, led, (led + 1) % 3),
     }
 }
@@ -67,6 +76,18 @@ fn behind(world: &mut World, led: usize, follower: usize) -> Result<String, Stri
     world.nodes[follower].space.leave(20 * MIB);
     world.start(follower);
     pass(world, Duration::from_secs(5))?;
+    keeps_room(world, follower)
+}
+
+fn needed(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+    behind(world, led, follower)?;
+    world.nodes[led].space.leave(7 * MIB);
+    until(world, "another leader", |world| leader(world).is_some_and(|now| now != led))?;
+    pass(world, Duration::from_secs(15))?;
+    keeps_room(world, follower)
+}
+
+fn keeps_room(world: &World, follower: usize) -> Result<String, String> {
     let room = replica(world, follower).ok_or("the follower does not run")?.log().room();
     let told =
         format!("the follower has room for {} KiB, and waits: {}", room.free_bytes >> 10, room.waiting);
