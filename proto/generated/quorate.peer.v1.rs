@@ -272,6 +272,9 @@ pub struct Report {
     /// Its wall clock, in milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub clock_ms: u64,
+    /// Index of the last entry of its log. It need not be the leader's entry.
+    #[prost(uint64, tag = "7")]
+    pub last_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Matched {

@@ -87,7 +87,8 @@ impl Health {
             progress.look(durable, last, self.silent_after, Instant::now())
         };
         let Room { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
-        Report { free_bytes, reserve_bytes, waiting, stalled, drained: self.is_drained(), ahead_ms: 0 }
+        let (drained, last_index) = (self.is_drained(), last.unwrap_or(0));
+        Report { free_bytes, reserve_bytes, waiting, stalled, drained, ahead_ms: 0, last_index }
     }
 
     /// From now on others are to lead, or this one may again.

@@ -18,7 +18,7 @@ use crate::reports::{Short, Shortage};
 use crate::standing::{Level, Report, Voters};
 
 /// How often a node looks at itself.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader waits for another one to take over before it goes on; then the elections decide.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that could not hand over tries again after this.
@@ -138,10 +138,9 @@ impl Watch {
 /// Ends the streams to followers that are sent nothing more from now on.
 fn spare(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().spared();
-    // A new leader knows how far a follower is only after it has searched that follower's log.
-    let fits = |id, bytes| {
-        let known = replica.matched(id).zip(replica.log().index_leaving(bytes));
-        known.is_none_or(|(matched, needed)| matched >= needed.index) || planted(Bug::FullFollowerPreferred)
+    let fits = |report: &Report| {
+        let needed = replica.log().index_leaving(report.free_bytes);
+        needed.is_none_or(|needed| report.last_index >= needed.index) || planted(Bug::FullFollowerPreferred)
     };
     let now = if planted(Bug::FullFollowerFed) { BTreeSet::new() } else { voters.spared(&before, fits) };
     if now == before {

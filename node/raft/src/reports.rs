@@ -112,6 +112,7 @@ pub fn report_to_wire(report: &Report, clock_ms: u64) -> wire::Report {
         stalled_ms: u64::try_from(report.stalled.as_millis()).unwrap_or(u64::MAX),
         drained: report.drained,
         clock_ms,
+        last_index: report.last_index,
     }
 }
 
@@ -130,6 +131,7 @@ pub fn report_from_wire(report: &wire::Report) -> Report {
         stalled: Duration::from_millis(report.stalled_ms),
         drained: report.drained,
         ahead_ms: 0,
+        last_index: report.last_index,
     }
 }
 

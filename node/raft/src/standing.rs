@@ -31,6 +31,8 @@ pub struct Report {
     pub drained: bool,
     /// How far its wall clock is ahead of the leader's, in milliseconds. What the way took makes it less.
     pub ahead_ms: i64,
+    /// Where its log ends. A new leader would otherwise know that only of followers that it sends entries.
+    pub last_index: u64,
 }
 
 /// How much room there is.
@@ -125,16 +127,15 @@ impl Voters<'_> {
     /// Which followers are sent nothing more, being nearly full: those that no majority needs. Where not all
     /// can be spared, first those that lack more than they have room for: they would be filled in vain. Then
     /// those that are spared `already`, then those with the least room. `fits` tells whether all that a
-    /// follower lacks fits into so many bytes.
-    pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(u64, u64) -> bool) -> BTreeSet<u64> {
+    /// follower lacks fits into its room.
+    pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports.get(id).is_some_and(|report| !report.waiting && !report.is_stalled(self.stall_after))
         };
         let followers = self.reports.iter().filter(|(id, _)| **id != self.leader);
         let nearly_full = followers.filter(|(id, report)| report.is_nearly_full(already.contains(id)));
-        let rank = |(id, Report { free_bytes, .. }): (&u64, &Report)| {
-            (fits(*id, *free_bytes), !already.contains(id), *free_bytes, *id)
-        };
+        let rank =
+            |(id, report): (&u64, &Report)| (fits(report), !already.contains(id), report.free_bytes, *id);
         let mut nearly_full: Vec<(bool, bool, u64, u64)> = nearly_full.map(rank).collect();
         nearly_full.sort_unstable();
         let mut spared = BTreeSet::new();
@@ -282,7 +283,7 @@ mod tests {
             blocked: None,
         };
         voters
-            .spared(&already.iter().copied().collect(), |_, free_bytes| free_bytes != TOO_LITTLE)
+            .spared(&already.iter().copied().collect(), |report| report.free_bytes != TOO_LITTLE)
             .into_iter()
             .collect()
     }
@@ -323,7 +324,7 @@ mod tests {
             stall_after: STALL,
             blocked: None,
         };
-        assert_eq!(voters.spared(&BTreeSet::new(), |_, _| true), [3, 4].into());
+        assert_eq!(voters.spared(&BTreeSet::new(), |_| true), [3, 4].into());
     }
 
     fn successor(reports: &[Report], matched: &[u64]) -> Option<u64> {

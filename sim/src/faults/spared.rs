@@ -81,7 +81,8 @@ fn behind(world: &mut World, led: usize, follower: usize) -> Result<String, Stri
 
 fn needed(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
     behind(world, led, follower)?;
-    world.nodes[led].space.leave(7 * MIB);
+    // It has only what is free in its files then.
+    world.nodes[led].space.leave(0);
     until(world, "another leader", |world| leader(world).is_some_and(|now| now != led))?;
     pass(world, Duration::from_secs(15))?;
     keeps_room(world, follower)

@@ -11,13 +11,11 @@ use std::time::Duration;
 
 use quorate_simpoint::{Bug, planted};
 
-use crate::health::LOOK_INTERVAL;
 use crate::replica::Replica;
 
 /// A request up to this length never waits: settles make room.
 const SHORT_BYTES: usize = 64 << 10;
-/// A request waits for so many heartbeats, and for the leader's next look. One heartbeat brings the report;
-/// the others allow for delays.
+/// A request waits for so many heartbeats. One of them brings the report; the others allow for delays.
 const HEARTBEATS: u64 = 3;
 
 /// Of one stream.
@@ -42,7 +40,7 @@ impl Brake {
         let is_nearly_full = then.is_nearly_full(false);
         if !self.was_nearly_full.swap(is_nearly_full, Ordering::Relaxed) && is_nearly_full {
             let heartbeat_ms = self.replica.settings().heartbeat_ms;
-            tokio::time::sleep(Duration::from_millis(HEARTBEATS * heartbeat_ms) + LOOK_INTERVAL).await;
+            tokio::time::sleep(Duration::from_millis(HEARTBEATS * heartbeat_ms)).await;
         }
     }
 }
