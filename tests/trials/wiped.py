@@ -5,9 +5,16 @@ import shutil
 import time
 
 from nodes import MB, NAMES, Beside, Nodes, fill, until
+from quorate.v1.cluster_pb2 import StatusRequest
+from quorate.v1.cluster_pb2_grpc import ClusterStub
 from quorate.v1.message_pb2 import Message
 
 BODY_BYTES, BACKLOG_BYTES, DATA_BYTES_MAX = 16 << 10, 2 << 30, 400 * MB
+
+
+def has_purged(nodes: Nodes) -> bool:
+    replicas = ClusterStub(nodes.cluster.channel(nodes.addresses[0])).Status(StatusRequest(), timeout=10).replicas
+    return all(replica.purged > 0 for replica in replicas)
 
 
 def trial():
@@ -15,7 +22,7 @@ def trial():
         nodes.lead("n1")
         # Once the log has lost its beginning, a new member needs a snapshot.
         passing = ["bench", "pipeline", "--size", "16KiB", "--seconds", "3", "--warmup", "0s"]
-        until("the log to lose its beginning", 300, lambda: nodes.quorate(*passing) and nodes.leader()["purged"] > 0)
+        until("the log to lose its beginning", 300, lambda: nodes.quorate(*passing) and has_purged(nodes))
         nodes.quorate("queue", "create", "backlog")
         message = Message(body=os.urandom(BODY_BYTES))
         fill(nodes, "backlog", BACKLOG_BYTES // BODY_BYTES, lambda _: message, batch=64)

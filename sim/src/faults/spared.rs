@@ -14,7 +14,7 @@ use crate::disk::Loss;
 use crate::interpose;
 use crate::plan::{Kind, Plan};
 use crate::probe::Points;
-use crate::world::World;
+use crate::world::{DISK_RESERVE_BYTES, World, WorldOptions};
 
 const MIB: u64 = 1 << 20;
 
@@ -23,10 +23,18 @@ const MIB: u64 = 1 << 20;
 pub enum Spared {
     /// It was down, and lacks more than it has room for. All of that could arrive between two heartbeats.
     Behind,
-    /// It is behind like that, and a new leader needs either it or the old leader, which has even less room.
+    /// It is behind like that, and the leader needs either it or the other follower, which is nearly full too.
     Needed,
     /// Another node begins to lead, which never sends it an entry.
     NewLeader,
+}
+
+impl Spared {
+    /// The free pages of a state count as room. Where the other follower is to be nearly full, the reserve is
+    /// well above them.
+    fn reserve_bytes(self) -> u64 {
+        if self == Spared::Needed { 2 * DISK_RESERVE_BYTES } else { DISK_RESERVE_BYTES }
+    }
 }
 
 /// Three nodes, one of which has little room; `unseen`: nothing is done about it.
@@ -43,7 +51,8 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
         // Simulated links and disks need a second for what fast ones carry between two heartbeats.
         (plan.raft.heartbeat_ms, plan.raft.election_ms_min, plan.raft.election_ms_max) = (1000, 2000, 3000);
     }
-    let mut world = World::new(&plan.world(dir, 1));
+    let mut world =
+        World::new(&WorldOptions { disk_reserve_bytes: spared.reserve_bytes(), ..plan.world(dir, 1) });
     let bug = match spared {
         Spared::Behind => Bug::FullFollowerHurries,
         Spared::Needed => Bug::FullFollowerPreferred,
@@ -64,35 +73,28 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     world.start_client(0);
     let led = leader(&world).ok_or("no leader")?;
     match spared {
-        Spared::Behind => behind(&mut world, led, (led + 1) % 3),
-        Spared::Needed => needed(&mut world, led, (led + 1) % 3),
+        Spared::Behind | Spared::Needed => behind(&mut world, led, spared),
         Spared::NewLeader => new_leader(&mut world, led, (led + 1) % 3),
     }
 }
 
-fn behind(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
+fn behind(world: &mut World, led: usize, spared: Spared) -> Result<String, String> {
+    let (follower, other) = ((led + 1) % 3, (led + 2) % 3);
     world.crash(follower, Loss::Nothing);
     until(world, "a backlog", |world| replica(world, led).is_some_and(|led| led.log().bytes() > 64 * MIB))?;
-    world.nodes[follower].space.leave(20 * MIB);
+    world.kill_client(0);
+    pass(world, Duration::from_secs(3))?;
+    if spared == Spared::Needed {
+        world.nodes[other].space.leave(2 * MIB);
+    }
+    pass(world, Duration::from_secs(3))?;
+    world.nodes[follower].space.leave(spared.reserve_bytes() + 4 * MIB);
     world.start(follower);
-    pass(world, Duration::from_secs(5))?;
-    keeps_room(world, follower)
-}
-
-fn needed(world: &mut World, led: usize, follower: usize) -> Result<String, String> {
-    behind(world, led, follower)?;
-    // It has only what is free in its files then.
-    world.nodes[led].space.leave(0);
-    until(world, "another leader", |world| leader(world).is_some_and(|now| now != led))?;
-    pass(world, Duration::from_secs(15))?;
-    keeps_room(world, follower)
-}
-
-fn keeps_room(world: &World, follower: usize) -> Result<String, String> {
+    pass(world, Duration::from_secs(12))?;
     let room = replica(world, follower).ok_or("the follower does not run")?.log().room();
     let told =
         format!("the follower has room for {} KiB, and waits: {}", room.free_bytes >> 10, room.waiting);
-    if room.waiting || room.free_bytes < room.reserve_bytes / 2 { Err(told) } else { Ok(told) }
+    if room.waiting || room.free_bytes < spared.reserve_bytes() / 2 { Err(told) } else { Ok(told) }
 }
 
 fn new_leader(world: &mut World, led: usize, follower: usize) -> Result<String, String> {

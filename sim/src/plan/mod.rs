@@ -162,6 +162,7 @@ impl Plan {
             disk: self.disk,
             raft: self.raft.clone(),
             map_bytes_max: self.map_bytes_max,
+            disk_reserve_bytes: crate::world::DISK_RESERVE_BYTES,
             thin_disks: self.thin_disks.clone(),
             unanswered_bytes_max: self.unanswered_bytes_max,
             rejoin: self.rejoin,

@@ -82,6 +82,7 @@ fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
         disk: DiskSpeed { latency: (ms(1), ms(4)) },
         raft: quorate_raft::Settings::default(),
         map_bytes_max: 1 << 30,
+        disk_reserve_bytes: crate::world::DISK_RESERVE_BYTES,
         thin_disks: Vec::new(),
         unanswered_bytes_max: 256 << 20,
         rejoin: false,

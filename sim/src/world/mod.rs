@@ -32,6 +32,8 @@ use reach::Reach;
 
 /// How long a tick is. Messages and timers are no finer.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
+/// A node whose disk has less than this left admits nothing.
+pub(crate) const DISK_RESERVE_BYTES: u64 = 16 << 20;
 
 /// What a world is made of.
 #[derive(Debug, Clone)]
@@ -46,6 +48,7 @@ pub(crate) struct WorldOptions {
     pub(crate) disk: DiskSpeed,
     pub(crate) raft: quorate_raft::Settings,
     pub(crate) map_bytes_max: u64,
+    pub(crate) disk_reserve_bytes: u64,
     /// Nodes whose disks give room only for what is written: see [`crate::disk::Space`].
     pub(crate) thin_disks: Vec<usize>,
     /// What a node admits of requests that have no answer.

@@ -27,9 +27,6 @@ use super::{DiskSpeed, Gate, HostClock, TICK, WorldOptions};
 use crate::disk::{Disks, Image, Loss, Medium, Space};
 use crate::seed::Rng;
 
-/// A node whose disk has less than this left admits nothing.
-const DISK_RESERVE_BYTES: u64 = 16 << 20;
-
 /// What a node's log takes before it is on disk: little, since a run writes little.
 pub(crate) const LOG_QUEUE_BYTES: u64 = 64 << 10;
 
@@ -377,7 +374,7 @@ impl NodeHost {
             insecure: true,
             bootstrap: (0..self.options.nodes).map(listed).collect(),
             raft: self.options.raft.clone(),
-            disk_reserve_bytes: DISK_RESERVE_BYTES,
+            disk_reserve_bytes: self.options.disk_reserve_bytes,
             map_bytes_max: self.options.map_bytes_max,
             log_queue_bytes: LOG_QUEUE_BYTES,
             unanswered_bytes_max: self.options.unanswered_bytes_max as usize,
