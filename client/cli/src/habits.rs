@@ -94,10 +94,12 @@ mod tests {
         let root = command();
         let quoted = HABITS.iter().flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
         for line in quoted.filter_map(|line| line.strip_prefix("quorate ")) {
-            line.split(' ').fold(&root, |verb, word| match word.strip_prefix("--") {
-                Some(long) if verb.get_arguments().any(|arg| arg.get_long() == Some(long)) => verb,
-                _ => verb.find_subcommand(word).unwrap_or_else(|| panic!("{word} of `quorate {line}`")),
-            });
+            let (verbs, option) = line.split_once(" --").unwrap_or((line, ""));
+            let verb = verbs.split(' ').try_fold(&root, |verb, word| verb.find_subcommand(word)).expect(line);
+            // A value may follow the option.
+            if let Some(long) = option.split_whitespace().next() {
+                assert!(verb.get_arguments().any(|arg| arg.get_long() == Some(long)), "{line}");
+            }
         }
     }
 }

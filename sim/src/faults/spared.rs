@@ -23,7 +23,7 @@ const MIB: u64 = 1 << 20;
 pub enum Spared {
     /// It was down, and lacks more than it has room for. All of that could arrive between two heartbeats.
     Behind,
-    /// It is behind like that, and the leader needs either it or the other follower, which is nearly full too.
+    /// It is behind like that, and the leader needs either it or the other follower, which is nearly full.
     Needed,
     /// Another node begins to lead, which never sends it an entry.
     NewLeader,

@@ -125,7 +125,7 @@ mod tests {
             (r#"{"body":"a","colour":"red"}"#, "\"colour\" is no field"),
             (r#"{"body":"a","due_at":"2026-12-24T18:00:00Z"}"#, "\"due_at\" is no field"),
             (r#"{"body":"a","key":7}"#, "\"key\" is no text"),
-            (r#"{"body":"a","delay":"soon"}"#, "no duration"),
+            (r#"{"body":"a","delay":"soon"}"#, "a number with a unit"),
             (r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#, "both"),
             (r#"{"body":"a","priority":10}"#, "0 to 9"),
             (r#"{"body":"a","headers":["a"]}"#, "no object"),
