@@ -92,9 +92,7 @@ impl Arriving {
 
     /// The stream has brought its last chunk.
     pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), NotTaken> {
-        let mut part = self.0.lock().await.take_if(|part| part.is_of(ticket)).ok_or(NotTaken::Replaced)?;
-        // An earlier stream may have missed an error. In the installation it would end Raft.
-        part.installer.written().await.map_err(NotTaken::Store)?;
+        let part = self.0.lock().await.take_if(|part| part.is_of(ticket)).ok_or(NotTaken::Replaced)?;
         Ok((part.installer, part.digest))
     }
 

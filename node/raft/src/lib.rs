@@ -61,6 +61,6 @@ pub use replica::{Follower, HAND_OVER_TIMEOUT, NotDone, Parts, Replica};
 pub use reports::{Short, Shortage};
 pub use settings::Settings;
 pub use standing::{LAG_ENTRIES_MAX, Report};
-pub use state_machine::{Applied, Received, SnapshotData, StateMachine};
+pub use state_machine::{Applied, SnapshotData, StateMachine};
 pub use throttle::Throttle;
 pub use upkeep::{SoFar, Upkeep, Work, ask_for_upkeep};

@@ -41,7 +41,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// Why a snapshot was not sent.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSent {
-    /// The receiver has no room for it.
+    /// The receiver has no room for it, or is about to install another.
     #[error("{0}")]
     Refused(String),
     /// The connection failed.

@@ -14,7 +14,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, SnapshotMeta};
 use quorate_machine::ApplyError;
 use quorate_simpoint::{Bug, buggify, planted};
-use quorate_storage::state::{Installer, State};
+use quorate_storage::state::{Arrived, State};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -47,15 +47,7 @@ pub enum SnapshotData {
     /// This node's own state, read when it is sent.
     Local(State),
     /// Rows received from the leader, checked and on disk, ready to become the state.
-    Received(Box<Received>),
-}
-
-/// A received snapshot.
-pub struct Received {
-    /// Holds the rows.
-    pub installer: Installer,
-    /// How many there must be.
-    pub rows: u64,
+    Received(Box<Arrived>),
 }
 
 /// The state of one shard, for openraft.
@@ -206,8 +198,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let last =
             meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("a snapshot without a log id"))?;
         let membership = members_to_bytes(&meta.last_membership);
-        let installed = received.installer.finish(received.rows, log_id_to_store(last), membership);
-        self.gate.stored(installed.await)?;
+        self.gate.stored(received.install(log_id_to_store(last), membership).await)?;
         self.meters.installed_snapshot();
         let (active, next_deadline_ms) = {
             let state = self.state.read();

@@ -10,7 +10,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, RaftLogReader, StorageError};
 use quorate_machine::Versions;
 use quorate_raft::types::{LogId, Members, Types, log_id_from_store, log_id_to_store};
-use quorate_raft::{Gate, LogStore, Received, SnapshotData, StateMachine};
+use quorate_raft::{Gate, LogStore, SnapshotData, StateMachine};
 use quorate_storage::DataDir;
 use quorate_storage::disk::{DiskRunner, Threads};
 use quorate_storage::identity::{FORMAT, Identity};
@@ -99,7 +99,7 @@ impl RaftStateMachine<Types> for Witnessed {
             rows += chunk.rows;
             installer.chunk(chunk.bytes).await.map_err(io::Error::other)?;
         }
-        let received = SnapshotData::Received(Box::new(Received { installer, rows }));
+        let received = SnapshotData::Received(Box::new(installer.end(rows).await.map_err(io::Error::other)?));
         self.machine.install_snapshot(meta, received).await
     }
 

@@ -150,7 +150,7 @@ async fn install(
     }
     let summary = reader.finish()?;
     let (installer, last) = (installer.expect("a whole backup has a head"), summary.head.last);
-    installer.finish(summary.rows, last, membership_of(NODE_ID, peer.clone(), last)?).await?;
+    installer.end(summary.rows).await?.install(last, membership_of(NODE_ID, peer.clone(), last)?).await?;
     node.state.lose_patience();
     node.log.purge(last)?;
     Ok(summary)

@@ -143,6 +143,12 @@ pub enum Error {
         /// The shard.
         shard: u32,
     },
+    /// A snapshot cannot begin, since another one has arrived and is not installed yet.
+    #[error("shard {shard}: another snapshot waits to be installed")]
+    SnapshotWaits {
+        /// The shard.
+        shard: u32,
+    },
     /// A read of records that were purged.
     #[error("shard {shard} no longer has index {index}, it was purged up to {purged}: a snapshot is needed")]
     Purged {

@@ -12,8 +12,7 @@ use crate::progress::{Progress, Stalled};
 use crate::snapshot::{self, NotSent};
 use crate::types::{LogId, Types};
 
-/// One that has refused a snapshot, since it has no room, is offered one again this often: each costs a
-/// flush.
+/// A follower that has refused a snapshot is offered one again this often: each costs a flush.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot that does not get on for so long is given up where room is short.
 const SHORT_OF_ROOM_STALL: Duration = Duration::from_secs(5);

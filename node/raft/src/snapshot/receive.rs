@@ -6,13 +6,13 @@ use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_storage::Error;
 use quorate_storage::log::ShardLog;
-use quorate_storage::state::Installer;
+use quorate_storage::state::Arrived;
 use tonic::{Status, Streaming};
 
 use crate::arriving::{Digest, NotTaken};
 use crate::progress::Progress;
 use crate::replica::Replica;
-use crate::state_machine::{Received, SnapshotData};
+use crate::state_machine::SnapshotData;
 use crate::types::{
     LogId, Vote, log_id_from_wire, log_id_to_store, members_from_bytes, vote_from_wire, vote_to_store,
     vote_to_wire,
@@ -42,26 +42,25 @@ pub async fn receive(
     }
     let progress = Progress::new(replica.settings().snapshot_stall);
     let rows = rows(replica, &head, parts, &progress);
-    let (installer, rows) =
-        progress.watch(rows).await.map_err(|e| Status::deadline_exceeded(e.to_string()))??;
+    let arrived = progress.watch(rows).await.map_err(|e| Status::deadline_exceeded(e.to_string()))??;
     let log = replica.log();
     if holds(log, &vote, &last).map_err(|e| Status::internal(e.to_string()))? {
         return Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&vote)), ..Default::default() });
     }
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership };
-    let snapshot = SnapshotData::Received(Box::new(Received { installer, rows }));
+    let snapshot = SnapshotData::Received(Box::new(arrived));
     let answer = replica.raft().install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
     let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
     Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&answer.vote)), ..Default::default() })
 }
 
-/// Takes the rows in, up to the end and its digest. Returns how many there must be.
+/// Takes the rows in, up to the end and its digest.
 async fn rows(
     replica: &Replica,
     head: &wire::SnapshotHead,
     mut parts: Streaming<wire::SnapshotRequest>,
     progress: &Progress,
-) -> Result<(Installer, u64), Status> {
+) -> Result<Arrived, Status> {
     let arriving = replica.arriving();
     let ticket = if head.resumes.is_empty() {
         let installer = replica.state().install(head.bytes).await.map_err(NotTaken::Store);
@@ -78,7 +77,7 @@ async fn rows(
             Some(Part::End(end)) => {
                 let (installer, digest) = arriving.end(&ticket).await.map_err(not_taken)?;
                 return match digest.to_wire() == end.digest {
-                    true => Ok((installer, end.rows)),
+                    true => installer.end(end.rows).await.map_err(|e| not_taken(NotTaken::Store(e))),
                     false => Err(Status::data_loss("the snapshot was damaged on its way")),
                 };
             }
@@ -95,7 +94,7 @@ fn not_taken(e: NotTaken) -> Status {
     let what = e.to_string();
     match e {
         Error::BadChunk { .. } => Status::data_loss(what),
-        Error::NoRoomForSnapshot { .. } => Status::resource_exhausted(what),
+        Error::NoRoomForSnapshot { .. } | Error::SnapshotWaits { .. } => Status::resource_exhausted(what),
         Error::SnapshotReplaced { .. } => Status::aborted(what),
         _ => Status::internal(what),
     }

@@ -19,8 +19,11 @@ const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
     /// Makes the environment that it goes to. There is one at a time: whoever sends a second one has given up
-    /// the first.
+    /// the first, unless all of that has arrived.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
+        if self.is_kept {
+            return Err(Error::SnapshotWaits { shard: self.core.shard });
+        }
         if let Some(before) = self.fresh.take() {
             before.discard();
         }
@@ -42,6 +45,13 @@ impl Flusher {
                 Err(error)
             }
         }
+    }
+
+    /// Lets no other snapshot begin until this one is installed or given up.
+    pub(super) fn keep(&mut self, number: u64) -> Result<(), Error> {
+        self.fresh = Some(self.take(number)?);
+        self.is_kept = true;
+        Ok(())
     }
 
     /// Nobody goes on with it, unless it was installed.
@@ -99,7 +109,9 @@ impl Flusher {
 
     fn take(&mut self, number: u64) -> Result<Fresh, Error> {
         let replaced = Error::SnapshotReplaced { shard: self.core.shard };
-        self.fresh.take_if(|fresh| fresh.number == number).ok_or(replaced)
+        let fresh = self.fresh.take_if(|fresh| fresh.number == number).ok_or(replaced)?;
+        self.is_kept = false;
+        Ok(fresh)
     }
 
     /// Writes to it until that is done. If there is no room it waits for some, `at_the_end` of the snapshot,

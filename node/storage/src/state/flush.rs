@@ -31,6 +31,8 @@ pub(super) struct Flusher {
     pub(super) runner: Arc<dyn DiskRunner>,
     /// The snapshot that arrives.
     pub(super) fresh: Option<Fresh>,
+    /// All of that snapshot is there, and its installation must not fail.
+    pub(super) is_kept: bool,
 }
 
 /// Runs until the state is closed, nobody holds it any more, or it failed.
@@ -39,7 +41,7 @@ pub(crate) async fn run(
     mut queue: mpsc::UnboundedReceiver<Job>,
     runner: Arc<dyn DiskRunner>,
 ) {
-    let mut flusher = Flusher { core, runner, fresh: None };
+    let mut flusher = Flusher { core, runner, fresh: None, is_kept: false };
     while let Some(job) = queue.recv().await {
         match job {
             Job::Flush(done) => {
@@ -51,6 +53,7 @@ pub(crate) async fn run(
             Job::BringIn { upto, done } => drop(done.send(flusher.bring_in(upto).await)),
             Job::Begin { number, bytes, done } => drop(done.send(flusher.begin(number, bytes))),
             Job::Rows { number, group, done } => drop(done.send(flusher.rows(number, &group).await)),
+            Job::Keep { number, done } => drop(done.send(flusher.keep(number))),
             Job::Install { number, last, done } => drop(done.send(flusher.install(number, last).await)),
             Job::GiveUp { number } => flusher.give_up(number),
             Job::Compact(done) => drop(done.send(flusher.compact().await)),

@@ -19,17 +19,17 @@ const GROUP_BYTES: usize = 4 << 20;
 
 impl State {
     /// Begins to receive a snapshot that takes about so many bytes, in the place of one that is still
-    /// arriving. The state stays as it is until [`Installer::finish`].
+    /// arriving. The state stays as it is until [`Arrived::install`].
     ///
     /// # Errors
-    /// [`Error::NoRoomForSnapshot`], [`Error::Disk`], or why the state stopped.
+    /// [`Error::NoRoomForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state stopped.
     pub async fn install(&self, bytes: u64) -> Result<Installer, Error> {
         let number = self.core.arrivals.fetch_add(1, Ordering::Relaxed);
         Installer::new(self.clone(), number, bytes).await
     }
 }
 
-/// A snapshot on its way in. Dropped without [`finish`](Installer::finish), it leaves nothing behind.
+/// A snapshot on its way in. Dropped, it leaves nothing behind.
 pub struct Installer {
     state: State,
     /// Tells the snapshots apart that begin to arrive one after the other.
@@ -60,7 +60,7 @@ impl Installer {
 
     /// Takes the next chunk, and returns when it is in memory or written; nothing is synced yet. At most one
     /// group of chunks is in memory and one on its way. A future that is dropped after its first poll has
-    /// taken the chunk; then [`written`](Installer::written) has the outcome.
+    /// taken the chunk; then [`end`](Installer::end) has the outcome.
     ///
     /// # Errors
     /// [`Error::BadChunk`] if it is damaged or its keys do not follow those before,
@@ -88,31 +88,27 @@ impl Installer {
     }
 
     /// Waits for the write that a dropped [`chunk`](Installer::chunk) has begun, if any. Cancel safe.
-    ///
-    /// # Errors
-    /// As that call.
-    pub async fn written(&mut self) -> Result<(), Error> {
+    async fn written(&mut self) -> Result<(), Error> {
         let Some(pending) = &mut self.pending else { return Ok(()) };
         let outcome = pending.await;
         self.pending = None;
         outcome.unwrap_or_else(|_| Err(self.state.closed()))
     }
 
-    /// Replaces the whole state by what was received. It is on disk when this returns. `rows` is how many
-    /// rows the sender says there are. Nothing may be applied meanwhile. Dropping the future does not undo it
-    /// once it was asked for.
+    /// All chunks have arrived. `rows` is how many rows the sender says there are.
     ///
     /// # Errors
-    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk); the state is as it was. Or
-    /// why the state stopped.
-    pub async fn finish(mut self, rows: u64, applied: LogId, membership: Bytes) -> Result<(), Error> {
+    /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk); the state is as it was.
+    pub async fn end(mut self, rows: u64) -> Result<Arrived, Error> {
+        // The future of a chunk may have been dropped before it saw its error.
+        self.written().await?;
         if rows != self.rows {
             let what = format!("{} rows arrived and {rows} were announced", self.rows);
             return Err(Error::BadChunk { shard: self.state.core.shard, what });
         }
-        let applied = Applied { last: Some(applied), membership };
-        let (number, last) = (self.number, Last { group: self.take_group(), rows, applied });
-        self.ask(|done| Job::Install { number, last, done }).await
+        let number = self.number;
+        self.ask(|done| Job::Keep { number, done }).await?;
+        Ok(Arrived(self))
     }
 
     fn take_group(&mut self) -> Vec<Bytes> {
@@ -128,5 +124,24 @@ impl Installer {
         self.state.send(job(done))?;
         self.pending = Some(wait);
         self.written().await
+    }
+}
+
+/// A snapshot of which everything has arrived. No other one begins until it is installed or dropped: Raft
+/// changes its log for a snapshot before the installation, and ends if that fails.
+pub struct Arrived(Installer);
+
+impl Arrived {
+    /// Replaces the whole state by the snapshot. It is on disk when this returns. Nothing may be applied
+    /// meanwhile. Dropping the future does not undo it once it was asked for.
+    ///
+    /// # Errors
+    /// Why the state stopped.
+    pub async fn install(self, applied: LogId, membership: Bytes) -> Result<(), Error> {
+        let Self(mut installer) = self;
+        let applied = Applied { last: Some(applied), membership };
+        let (number, rows) = (installer.number, installer.rows);
+        let last = Last { group: installer.take_group(), rows, applied };
+        installer.ask(|done| Job::Install { number, last, done }).await
     }
 }

@@ -101,7 +101,7 @@ fn a_crash_at_any_point_finds_the_state_before_or_the_state_after() {
         assert_eq!(all(&to.state.read()), before, "it is read meanwhile");
         let old = to.dir.path().parent().unwrap().join(format!("old-{}", std::process::id()));
         copy(&to.dir.path().join("state-0"), &old);
-        installer.finish(rows, last, Bytes::new()).await.unwrap();
+        installer.end(rows).await.unwrap().install(last, Bytes::new()).await.unwrap();
         assert_eq!((to.states(), all(&to.state.read())), (vec!["state-0.1".to_owned()], after.clone()));
         let done = crash("done");
         // It has its name, and the one before it is still there, or a part of that.
@@ -161,12 +161,32 @@ fn who_gives_up_leaves_nothing_and_a_later_snapshot_takes_the_place_of_an_earlie
         assert_eq!(to.states(), ["state-0"]);
         let (first, rows, last) = arrived(&from.state, &to.state).await;
         let (second, ..) = arrived(&from.state, &to.state).await;
-        let replaced = first.finish(rows, last, Bytes::new()).await;
-        assert_eq!(replaced, Err(Error::SnapshotReplaced { shard: 0 }));
+        assert_eq!(first.end(rows).await.err(), Some(Error::SnapshotReplaced { shard: 0 }));
         to.settled().await;
-        second.finish(rows, last, Bytes::new()).await.unwrap();
+        second.end(rows).await.unwrap().install(last, Bytes::new()).await.unwrap();
         assert_eq!(all(&to.state.read()), all(&from.state.read()));
         assert_eq!(to.states(), ["state-0.1"]);
+    });
+}
+
+/// Seed 39400048 of 60 s: a follower with a slow disk gave Raft a snapshot that another one had replaced.
+#[test]
+fn no_snapshot_begins_while_one_that_has_arrived_waits_for_its_installation() {
+    runtime().block_on(async {
+        let (from, to) = (Node::of(3), Node::new(3, StateOptions::default(), &runner(false)));
+        let (replaced, ..) = arrived(&from.state, &to.state).await;
+        let (installer, rows, last) = arrived(&from.state, &to.state).await;
+        let ignored = installer.end(rows).await.unwrap();
+        drop(replaced);
+        assert_eq!(to.state.install(0).await.err(), Some(Error::SnapshotWaits { shard: 0 }));
+
+        drop(ignored);
+        let waiting = arrived(&from.state, &to.state).await.0.end(rows).await.unwrap();
+        assert_eq!(to.state.install(0).await.err(), Some(Error::SnapshotWaits { shard: 0 }));
+        assert!(matches!(to.state.compact().await, Err(Error::NotCompacted { .. })));
+        waiting.install(last, Bytes::new()).await.unwrap();
+        assert_eq!(all(&to.state.read()), all(&from.state.read()));
+        drop(to.state.install(0).await.unwrap());
     });
 }
 
@@ -180,7 +200,7 @@ fn the_error_of_a_chunk_that_nobody_waited_for_is_kept() {
         while let Some(chunk) = snapshot.next_chunk().unwrap() {
             futures::FutureExt::now_or_never(replaced.chunk(chunk.bytes)).transpose().unwrap();
         }
-        assert_eq!(replaced.written().await, Err(Error::SnapshotReplaced { shard: 0 }));
+        assert_eq!(replaced.end(0).await.err(), Some(Error::SnapshotReplaced { shard: 0 }));
     });
 }
 

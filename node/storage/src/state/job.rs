@@ -28,7 +28,12 @@ pub(crate) enum Job {
         group: Vec<Bytes>,
         done: oneshot::Sender<Result<(), Error>>,
     },
-    /// All of it is there.
+    /// All of it is there: no other one takes its place from now on.
+    Keep {
+        number: u64,
+        done: oneshot::Sender<Result<(), Error>>,
+    },
+    /// It becomes the state.
     Install {
         number: u64,
         last: Last,

@@ -41,7 +41,7 @@ mod upkeep_tests;
 
 pub use crate::map::MapSize;
 pub use applied::Applied;
-pub use install::Installer;
+pub use install::{Arrived, Installer};
 pub use options::StateOptions;
 pub use reader::StateReader;
 pub use scrub::Scrub;

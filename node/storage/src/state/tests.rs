@@ -72,7 +72,13 @@ pub(super) async fn transfer(from: &State, to: &State) {
         installer.chunk(chunk.bytes).await.unwrap();
         rows += chunk.rows;
     }
-    installer.finish(rows, snapshot.applied().unwrap(), snapshot.membership()).await.unwrap();
+    installer
+        .end(rows)
+        .await
+        .unwrap()
+        .install(snapshot.applied().unwrap(), snapshot.membership())
+        .await
+        .unwrap();
 }
 
 /// The other one has rows of its own, which go.
@@ -216,7 +222,7 @@ fn a_damaged_or_incomplete_snapshot_changes_nothing() {
         assert!(matches!(disordered.chunk(chunks[0].bytes.clone()).await, Err(Error::BadChunk { .. })));
         let mut short = to.install(0).await.unwrap();
         short.chunk(chunks[0].bytes.clone()).await.unwrap();
-        let finished = short.finish(40, id(1, 39), Bytes::new()).await;
+        let finished = short.end(40).await.map(drop);
         assert!(matches!(finished, Err(Error::BadChunk { .. })));
         assert_eq!(all(&to.read()), before);
         transfer(&from, &to).await;
