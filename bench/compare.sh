@@ -128,6 +128,34 @@ record() {
         < <(tail -n 1 "$results") >&2
 }
 
+# disk_rate: MB a second that three writers get onto the disk, each with a sync for 8 MiB. Nothing without O_DIRECT.
+disk_rate() {
+    local writer part began writers=() failed=0
+    began=$(date +%s%N)
+    for writer in 1 2 3; do
+        for part in {0..7}; do
+            dd if="$scratch/disk" of="$scratch/disk$writer" bs=8MiB seek=$((8 * part)) oflag=direct,dsync \
+                conv=notrunc status=none || exit 1
+        done &
+        writers+=($!)
+    done
+    for writer in "${writers[@]}"; do
+        wait "$writer" || failed=1
+    done
+    ((failed)) || echo $(((3 * 8 * 64 << 20) * 1000 / ($(date +%s%N) - began)))
+}
+
+# A broker that keeps three copies cannot confirm more than a third of what the disk takes.
+measure_disk() {
+    local new again
+    # Random, since some virtual disks do not store zeros.
+    head -c 64MiB /dev/urandom >"$scratch/disk" && sync
+    new=$(disk_rate) && again=$(disk_rate)
+    rm -f "$scratch"/disk*
+    [[ -n $new && -n $again ]] || return
+    jq -cn "{row: \"disk\", verified: true, new: $new, again: $again}" >>"$results"
+}
+
 # measure BROKER RUN: every row, on a new cluster that ends with the first leader that is taken from it.
 measure() {
     local broker=$1 run=$2 row arguments
@@ -173,6 +201,7 @@ backlog=$((50000 * seconds)) limit=$((120 + 6 * seconds))
 find_peers
 prepare
 for run in $(seq "$runs"); do
+    measure_disk
     for peer in "${present[@]}"; do
         measure "$peer" "$run"
     done

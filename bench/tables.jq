@@ -60,5 +60,7 @@ def good($source; $row; $broker):
   "",
   ($lines | map(select(.source == "rivals") | .cpu.foreign_cores | numbers) | median
     | if . == null then empty else "Other programs used \(pretty) cores meanwhile (median of all rows)." end),
+  ($lines | map(select(.row == "disk")) | select(length > 0)
+    | "The disk took \(map(.new) | cell) MB/s into new files, and \(map(.again) | cell) over what was written before."),
   ($lines[] | select(.failed != null or .verified != true)
     | "\n* not counted: run \(.run), \(.broker), \(.row) (\(.source)): \(.failed // .error // "\(.missing // "some") messages missing")")
