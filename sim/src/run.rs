@@ -186,13 +186,15 @@ impl Run {
         self.work_on()?;
         self.workload.quiesce(&mut self.world);
         self.until(DRAIN_MAX, "drain", "all work is drained", |run| run.workload.is_drained())?;
-        self.until(SETTLE_MAX, "convergence", "all nodes have applied the same", |run| {
-            run.is_whole() && run.is_settled()
-        })?;
+        let same = "all nodes have applied the same";
+        let is_same = |run: &Self| run.is_whole() && run.is_settled();
+        self.until(SETTLE_MAX, "convergence", same, is_same)?;
         let whole = "whoever runs is a member with a vote, and no change of members is under way";
         self.until(SETTLE_MAX, "members", whole, |run| run.is_whole() && run.has_members())?;
         let compared = "the leader has found that every running member has its digest";
         self.until(SETTLE_MAX, "agreement", compared, |run| run.is_whole() && run.has_compared())?;
+        // The leader may have written more entries during these waits, and the last checks compare all nodes.
+        self.until(SETTLE_MAX, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
         self.judge_the_clients();
         self.checker.borrow_mut().finish(&self.world);
