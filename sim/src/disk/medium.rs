@@ -162,17 +162,34 @@ impl Medium {
     /// What is gone, but not on the medium yet, comes back with the power: no file system gives its number
     /// and its blocks to something else before that. Here it gets another number.
     fn keep_former(&mut self, fd: c_int, inode: Inode) {
-        let now = path_of(fd).and_then(|path| path.file_name().map(OsString::from));
+        self.renumber(path_of(fd).and_then(|path| path.file_name().map(OsString::from)).as_ref(), inode);
+    }
+
+    /// Whatever had this number, but for what has the name `now`, gets another one.
+    fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
         let number = Inode::MAX - self.formers;
         self.formers += 1;
         let (file, names) = (self.files.remove(&inode), self.names.remove(&inode));
-        for (_, one) in self.names.values_mut().flatten().filter(|(name, _)| Some(*name) != now.as_ref()) {
+        for (_, one) in self.names.values_mut().flatten().filter(|(name, _)| Some(*name) != now) {
             if *one == inode {
                 *one = number;
             }
         }
         self.files.extend(file.map(|file| (number, file)));
         self.names.extend(names.map(|names| (number, names)));
+    }
+
+    /// The names in a directory are on the medium. A directory among them stays one, even if it is removed
+    /// before a sync of its own and comes back with the power.
+    fn keep_names(&mut self, dir: &Path, number: Inode) {
+        let Ok(names) = list(dir) else { return };
+        for (name, &inode) in names.iter().filter(|(name, _)| dir.join(name).is_dir()) {
+            if self.files.contains_key(&inode) {
+                self.renumber(Some(name), inode);
+            }
+            self.names.entry(inode).or_default();
+        }
+        self.names.insert(number, names);
     }
 
     /// How many of the bytes get there.
@@ -334,8 +351,8 @@ impl Medium {
             if fails {
                 return Err(libc::EIO);
             }
-            if let Some(names) = path_of(fd).and_then(|dir| list(&dir).ok()) {
-                self.names.insert(stat.st_ino, names);
+            if let Some(dir) = path_of(fd) {
+                self.keep_names(&dir, stat.st_ino);
             }
         } else {
             let content = self.content(fd, &stat);
