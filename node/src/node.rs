@@ -6,10 +6,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_proto::peer::v1::AdoptRequest;
-use quorate_raft::peers::Me;
+use quorate_raft::peers::{HELLO_TIMEOUT, Me};
 use quorate_raft::service::{Join, LocalNode, PeerApi};
 use quorate_raft::transport::{Listener, Transport};
 use quorate_raft::{Formation, Founding, Gate, Joiner, Place, Replica, TakenIn};
+use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
 use quorate_storage::log::Log;
@@ -90,7 +91,12 @@ impl Node {
         let incarnation = dir.identity().map_or_else(|| parts.random.id(), |identity| identity.incarnation);
         let (adopt, mut adoptions) = mpsc::channel(1);
         let (join, members, inbox) = cluster::channel();
-        let started = listen_and_serve(&config, &parts, &ports, incarnation, (adopt, join)).await?;
+        let found = dir.identity().filter(|_| !planted(Bug::MemberSaysNew));
+        let started = listen_and_serve(&config, &parts, &ports, (incarnation, found), (adopt, join)).await?;
+        if buggify("node/node/asked_while_starting") {
+            // On real threads the servers answer while the start goes on. This is long enough to be asked.
+            tokio::time::sleep(2 * HELLO_TIMEOUT).await;
+        }
         let formation = Formation {
             name: config.name.clone(),
             incarnation,
@@ -98,15 +104,7 @@ impl Node {
             transport: parts.transport.clone(),
         };
         let identity = identify(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
-        let me = Me {
-            cluster_id: identity.cluster_id,
-            node_id: identity.node_id,
-            incarnation: identity.incarnation,
-            name: identity.name,
-            joined_at: identity.joined_at,
-            versions: parts.versions,
-            place: started.place.clone(),
-        };
+        let me = as_member(identity, &parts, &started.place);
         started.peer_api.set_identity(me.clone());
         let (log, shard, mut tasks) = match start_shard(&config, &parts, &dir, &me, &started, members).await {
             Ok(running) => running,
@@ -230,7 +228,7 @@ async fn listen_and_serve(
     config: &Config,
     parts: &Components,
     ports: &Ports,
-    incarnation: [u8; 16],
+    (incarnation, found): ([u8; 16], Option<Identity>),
     (adopt, join): (mpsc::Sender<AdoptRequest>, mpsc::Sender<Join>),
 ) -> Result<Started, StartError> {
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
@@ -262,7 +260,7 @@ async fn listen_and_serve(
     );
     let node =
         LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
-    let peer_api = PeerApi::new(node, adopt, join);
+    let peer_api = PeerApi::new(node, found.map(|found| as_member(found, parts, &place)), adopt, join);
     let router = Api::new(service.clone()).router(config.half_read_bytes_max).await;
     let router = router.map_err(|e| StartError::Service(e.to_string()))?;
     let of_clients = Slots::new("clients", config.client_connections_max);
@@ -304,6 +302,11 @@ async fn bind(port: &dyn Transport, addr: &str, what: &'static str) -> Result<Bo
 
 fn listen_error(addr: &str, what: &'static str, source: io::Error) -> StartError {
     StartError::Listen { addr: addr.into(), what, source }
+}
+
+fn as_member(identity: Identity, parts: &Components, place: &Place) -> Me {
+    let Identity { cluster_id, node_id, incarnation, name, joined_at, .. } = identity;
+    Me { cluster_id, node_id, incarnation, name, joined_at, versions: parts.versions, place: place.clone() }
 }
 
 /// Who this node is: from its directory, or from the cluster that forms.

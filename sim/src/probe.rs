@@ -70,6 +70,7 @@ struct Site {
 pub(crate) struct Points {
     seed: u64,
     odd: Cell<bool>,
+    insisted: Cell<Option<&'static str>>,
     bugs: Vec<Bug>,
     sites: RefCell<BTreeMap<&'static str, Site>>,
     planted: Cell<u64>,
@@ -101,6 +102,7 @@ impl Points {
         Rc::new(Points {
             seed,
             odd: Cell::new(odd),
+            insisted: Cell::new(None),
             bugs,
             sites: RefCell::default(),
             planted: Cell::new(0),
@@ -121,6 +123,11 @@ impl Points {
             look(*host, *component, *held);
             held.most = held.now;
         }
+    }
+
+    /// The site behaves oddly each time, whatever the others do.
+    pub(crate) fn insist_on(&self, site: &'static str) {
+        self.insisted.set(Some(site));
     }
 
     /// From now on every site behaves as it does in production.
@@ -146,6 +153,9 @@ impl Points {
 
 impl Probe for Points {
     fn buggify(&self, name: &'static str) -> bool {
+        if self.insisted.get() == Some(name) {
+            return true;
+        }
         if !self.odd.get() {
             return false;
         }

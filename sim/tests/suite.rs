@@ -120,6 +120,7 @@ fn drills_are_clean_and_catch_their_bugs() {
     let drills = [
         ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"][..]),
         ("recover", &["lost-numbers-reused"]),
+        ("founder", &["member-says-new"]),
         ("compact", &["compaction-forgets-log", "compaction-without-sync"]),
         ("drain", &["drain-ignored"]),
         ("relocate", &["new-address-ignored"]),

@@ -25,6 +25,9 @@ use crate::types::{Peer, versions_from_wire};
 /// How often the others are asked.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// A node of the list, by its name, and what it says of itself.
+type Answer = (String, wire::HelloResponse);
+
 /// A node that has no cluster yet, and the list it was started with.
 pub struct Formation {
     /// This node's name.
@@ -110,23 +113,16 @@ impl Formation {
         let first = self.position()? == 0;
         loop {
             let answers = self.ask_all().await;
-            for (founder_id, answer) in (1..).zip(&answers) {
-                let Some((at, answer)) = answer else { continue };
-                if planted(Bug::AmnesiaAccepted)
-                    && let Some(member) = answer.members.iter().find(|m| m.name == self.name)
-                {
-                    let (cluster_id, node_id) = (answer.cluster_id.clone(), member.id);
-                    return adopted(&wire::AdoptRequest { cluster_id, node_id, ..Default::default() });
+            if planted(Bug::AmnesiaAccepted) {
+                for (_, answer) in answers.iter().flatten() {
+                    if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
+                        let (cluster_id, node_id) = (answer.cluster_id.clone(), member.id);
+                        return adopted(&wire::AdoptRequest { cluster_id, node_id, ..Default::default() });
+                    }
                 }
-                if !answer.members.is_empty() {
-                    return Ok(Founding::Late);
-                }
-                check(at, founder_id, answer, first)?;
             }
-            let all_new =
-                answers.iter().all(|a| a.as_ref().is_some_and(|(_, hello)| hello.cluster_id.is_empty()));
-            if first && all_new {
-                return Ok(Founding::Found);
+            if let Some(founding) = conclude(&answers, first)? {
+                return Ok(founding);
             }
             match tokio::time::timeout(ASK_INTERVAL, adoptions.recv()).await {
                 Ok(Some(adoption)) => return adopted(&adoption),
@@ -189,7 +185,7 @@ impl Formation {
     }
 
     /// Every node's own account, in the order of the list; this node's is made up, silent ones are `None`.
-    async fn ask_all(&self) -> Vec<Option<(String, wire::HelloResponse)>> {
+    async fn ask_all(&self) -> Vec<Option<Answer>> {
         let asked = self.bootstrap.iter().map(|(name, addr)| async move {
             if *name == self.name {
                 return Some((
@@ -215,20 +211,34 @@ impl Formation {
     }
 }
 
-/// What the answer of a node that knows no members means for a node without data. Had that node been adopted
-/// by a founder, it would have `founder_id`.
-fn check(at: &str, founder_id: u64, answer: &wire::HelloResponse, first: bool) -> Result<(), FormationError> {
-    if answer.cluster_id.is_empty() || answer.tails.is_empty() {
-        return Ok(()); // new, or starting: what it has in its log it will say then
+/// What the answers, in the order of the list, mean for a node without data. `None` is to ask again.
+///
+/// One node's word shows that there is a cluster. That there is none takes the word of all.
+fn conclude(answers: &[Option<Answer>], first: bool) -> Result<Option<Founding>, FormationError> {
+    if answers.iter().flatten().any(|(_, hello)| !hello.members.is_empty()) {
+        return Ok(Some(Founding::Late));
     }
-    if answer.node_id != founder_id {
-        return Ok(()); // it joins a cluster that began long ago, and has nothing of its log yet
+    if !first {
+        return Ok(None);
     }
-    let cluster = hex(&answer.cluster_id);
-    match first {
-        true => Err(FormationError::FounderLost { at: at.to_owned(), cluster }),
-        false => Ok(()), // still forming
+    let mut left_behind = None;
+    for (place, answer) in (1..).zip(answers) {
+        match answer {
+            Some((_, hello)) if hello.cluster_id.is_empty() => {}
+            // A founder numbers the nodes by their places. Any other id was given by a cluster that began.
+            Some((at, hello)) if hello.node_id == place && has_empty_log(hello) => {
+                let (at, cluster) = (at.clone(), hex(&hello.cluster_id));
+                left_behind.get_or_insert(FormationError::FounderLost { at, cluster });
+            }
+            _ => return Ok(None),
+        }
     }
+    left_behind.map_or(Ok(Some(Founding::Found)), Err)
+}
+
+/// A node that starts names no log at first, and then no members for a moment, whatever it has stored.
+fn has_empty_log(hello: &wire::HelloResponse) -> bool {
+    !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }
 
 fn adopted(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
@@ -241,20 +251,51 @@ fn adopted(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
 mod tests {
     use super::*;
 
-    /// What a node says whose log is open and empty.
-    fn without_members(node_id: u64, log_is_open: bool) -> wire::HelloResponse {
-        let tails = if log_is_open { vec![wire::ShardTail::default()] } else { Vec::new() };
+    fn new() -> Option<Answer> {
+        Some(Answer::default())
+    }
+
+    /// A node with an identity that names no members. `None` is a log that is not open yet.
+    fn node(node_id: u64, entries: Option<u64>) -> Option<Answer> {
+        let last = |index| (index > 0).then_some(wire::LogId { term: 1, node: 1, index });
+        let tails = Vec::from_iter(entries.map(|index| wire::ShardTail { shard: 0, last: last(index) }));
         let cluster_id = Bytes::from_static(&[7; 16]);
-        wire::HelloResponse { node_id, cluster_id, tails, ..Default::default() }
+        Some((String::new(), wire::HelloResponse { node_id, cluster_id, tails, ..Default::default() }))
+    }
+
+    fn member(node_id: u64) -> Option<Answer> {
+        let (name, hello) = node(node_id, Some(9))?;
+        Some((name, wire::HelloResponse { members: vec![wire::Member::default()], ..hello }))
+    }
+
+    /// What the first node concludes from the answers of the second and the third.
+    fn by_first(second: Option<Answer>, third: Option<Answer>) -> Result<Option<Founding>, FormationError> {
+        conclude(&[new(), second, third], true)
     }
 
     #[test]
-    fn only_who_was_adopted_and_has_started_tells_of_a_cluster_that_never_began() {
-        let lost = |answer: &wire::HelloResponse, first| check("n3", 3, answer, first).is_err();
-        assert!(lost(&without_members(3, true), true));
-        assert!(!lost(&without_members(3, true), false), "the founder may still be at it");
-        assert!(!lost(&without_members(3, false), true), "it is starting");
-        assert!(!lost(&without_members(5, true), true), "it joins as a new member");
-        assert!(!lost(&wire::HelloResponse::default(), true), "it is new");
+    fn only_the_first_node_founds_a_cluster_and_only_if_all_are_new() {
+        assert_eq!(by_first(new(), new()).unwrap(), Some(Founding::Found));
+        assert_eq!(conclude(&[new(), new(), new()], false).unwrap(), None);
+        assert_eq!(by_first(new(), None).unwrap(), None, "one is silent");
+        assert_eq!(by_first(new(), node(3, None)).unwrap(), None, "one is starting");
+        assert_eq!(by_first(None, member(3)).unwrap(), Some(Founding::Late));
+    }
+
+    /// The error asks the operator to empty all directories.
+    #[test]
+    fn a_cluster_never_began_only_if_every_node_says_that_it_has_stored_nothing() {
+        let adopted = || node(2, Some(0));
+        assert!(by_first(adopted(), new()).is_err() && by_first(adopted(), node(3, Some(0))).is_err());
+        assert_eq!(conclude(&[new(), adopted(), new()], false).unwrap(), None, "the founder may be at it");
+        assert_eq!(by_first(adopted(), member(3)).unwrap(), Some(Founding::Late), "the second only lags");
+        for (third, why) in [
+            (None, "it is silent"),
+            (node(3, None), "it is opening its log"),
+            (node(3, Some(9)), "it is about to name its members"),
+            (node(5, Some(0)), "it joins as a new member"),
+        ] {
+            assert_eq!(by_first(adopted(), third).unwrap(), None, "{why}");
+        }
     }
 }

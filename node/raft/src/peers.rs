@@ -267,12 +267,15 @@ pub async fn hello(
             .map_err(|_| silent("no answer within 1 s".into()))?
             .map_err(|status| silent(status.message().to_owned()))?
             .into_inner();
-        let is_starting = answer.node_id == id && answer.tails.is_empty();
+        let is_starting = answer.incarnation == peer.incarnation[..] && answer.tails.is_empty();
         if !is_starting || tokio::time::Instant::now() >= starts_until {
             break answer;
         }
         tokio::time::sleep(START_LOOK_INTERVAL).await;
     };
+    if answer.cluster_id.is_empty() && answer.incarnation == peer.incarnation[..] {
+        return Err(silent("it has joined, and has not stored its identity yet".into()));
+    }
     let same = answer.cluster_id.as_ref() == me.cluster_id
         && answer.node_id == id
         && (answer.incarnation.as_ref() == peer.incarnation || planted(Bug::AmnesiaAccepted));

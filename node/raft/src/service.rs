@@ -97,14 +97,16 @@ pub enum NotJoined {
 }
 
 impl PeerApi {
-    /// An API for a node that has a name and a data directory, and perhaps no cluster yet. Adoptions by the
-    /// node that forms the cluster arrive at `adoptions`, and new nodes that ask for membership at `joins`.
+    /// An API for a node that has a name and a data directory. `me` is `None` only if that directory is new:
+    /// the others found a cluster on that word. Adoptions by the node that forms the cluster arrive at
+    /// `adoptions`, and new nodes that ask for membership at `joins`.
     pub fn new(
         node: LocalNode,
+        me: Option<Me>,
         adoptions: mpsc::Sender<wire::AdoptRequest>,
         joins: mpsc::Sender<Join>,
     ) -> Self {
-        let (me, replicas) = Default::default();
+        let (me, replicas) = (RwLock::new(me), RwLock::default());
         Self(Arc::new(Shared { node, me, replicas, adoptions, joins }))
     }
 

@@ -234,6 +234,8 @@ bugs! {
     SnapshotBeginsAgain = "snapshot-begins-again", "P8";
     /// A node starts in a directory whose restore was interrupted.
     HalfRestoreStarts = "half-restore-starts", "P14";
+    /// A member that is starting answers that it is a new node.
+    MemberSaysNew = "member-says-new", "P8";
     /// After a restore or a recovery, numbers go on where the surviving data ends.
     LostNumbersReused = "lost-numbers-reused", "P4";
     /// A node that is drained stands for election and leads like any other.

@@ -39,7 +39,7 @@ pub(crate) struct Saved {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Image {
     pub(crate) files: BTreeMap<PathBuf, Saved>,
-    dirs: Vec<PathBuf>,
+    pub(super) dirs: Vec<PathBuf>,
 }
 
 impl Image {

@@ -286,7 +286,7 @@ fn survive(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), String> 
 }
 
 /// A failed sync leaves what it was to cover readable, and takes it with the next power loss; a full disk
-/// refuses to let files grow and nothing else.
+/// refuses to let files grow and nothing else. A directory whose removal was not synced comes back.
 ///
 /// # Errors
 /// What was otherwise.
@@ -304,7 +304,9 @@ pub fn failures(dir: &Path) -> Result<(), String> {
     };
     let file = File::create(root.join("file")).map_err(|e| e.to_string())?;
     step("written", file.write_all_at(&[1; 4096], 0).is_ok() && file.sync_all().is_ok())?;
+    step("a directory is made", fs::create_dir(root.join("removed")).is_ok())?;
     step("names are synced", File::open(&root).and_then(|dir| dir.sync_all()).is_ok())?;
+    step("the directory is removed", fs::remove_dir(root.join("removed")).is_ok())?;
     medium.borrow().space.set_full(true);
     let refused = file.write_all_at(&[2; 4096], 4096).is_err_and(|e| e.raw_os_error() == Some(libc::ENOSPC));
     step("a full disk refuses growth", refused && file.set_len(8192).is_err())?;
@@ -327,5 +329,6 @@ pub fn failures(dir: &Path) -> Result<(), String> {
     step("nothing is written without power", file.write_all_at(&[4; 4096], 0).is_err())?;
     let image = medium.borrow_mut().take_image().ok_or("no image")?;
     let kept = image.files.get(Path::new("file")).is_some_and(|saved| saved.visible.bytes == [2; 4096]);
-    step("it was never on the medium", kept)
+    step("it was never on the medium", kept)?;
+    step("the directory is back, and is no file", image.dirs.iter().any(|dir| dir == Path::new("removed")))
 }

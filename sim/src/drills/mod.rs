@@ -7,6 +7,7 @@ mod books;
 mod clock;
 mod compact;
 mod drain;
+mod founder;
 mod recover;
 mod relocate;
 mod restore;
@@ -31,6 +32,8 @@ pub(crate) enum Drill {
     Restore,
     /// The loss of two nodes of three, and a recovery.
     Recover,
+    /// The first node loses its disk while the others restart.
+    Founder,
     /// Compaction of each node.
     Compact,
     /// A drained node, while leaders die.
@@ -51,12 +54,16 @@ pub(crate) enum Drill {
 pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Path) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
     let points = Points::new(seed, false, bug, || 0, |_, _| {});
+    if drill == Drill::Founder {
+        points.insist_on(founder::SLOW_START);
+    }
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
     let (stage, mut table) = (&mut Stage::new(seed, rate, dir)?, String::new());
     match drill {
         Drill::Restore => restore::run(stage),
         Drill::Recover => recover::run(stage),
+        Drill::Founder => founder::run(stage),
         Drill::Compact => compact::run(stage),
         Drill::Drain => drain::run(stage),
         Drill::Relocate => relocate::run(stage),

@@ -6,7 +6,7 @@ use super::stage::{NODES, Outcome, Stage, ms};
 
 /// A backup, and what was acknowledged before it was asked for.
 pub(super) struct Kept {
-    pieces: Vec<Bytes>,
+    pub pieces: Vec<Bytes>,
     published: u64,
     settled: u64,
 }

@@ -181,8 +181,7 @@ impl Node {
         });
         let replica = replica.await.expect("a replica");
         let local = LocalNode { name: name.clone(), incarnation, place, versions };
-        let api = PeerApi::new(local, mpsc::channel(1).0, mpsc::channel(1).0);
-        api.set_identity(me);
+        let api = PeerApi::new(local, Some(me), mpsc::channel(1).0, mpsc::channel(1).0);
         api.add_replica(0, replica.clone());
         let incoming = futures::stream::unfold(listener, |mut listener| async move {
             let accepted: Result<BoxedIo, std::io::Error> = listener.accept().await;

@@ -1,0 +1,29 @@
+//! The first node of `--bootstrap` loses its disk, and asks the others who they are while they start. It has
+//! to join their cluster, and must not found another.
+
+use super::restore::back_up;
+use super::stage::{NODES, Outcome, Stage, ms};
+use crate::disk::Loss;
+
+/// The site at which a node answers its peers before its start has gone on.
+pub(super) const SLOW_START: &str = "node/node/asked_while_starting";
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    lose_the_first(stage)?;
+    // A backup would make it a cluster of its own, which serves old data without any other node.
+    let backup = back_up(stage)?;
+    stage.world.nodes[0].backup.replace(Some(backup.pieces));
+    lose_the_first(stage)
+}
+
+fn lose_the_first(stage: &mut Stage) -> Outcome {
+    stage.heal()?;
+    stage.kept_down = NODES.skip(1).collect();
+    NODES.skip(1).for_each(|node| stage.world.crash(node, Loss::Torn));
+    stage.lose_disk(0);
+    let pause = ms(500 + stage.rng.below(1000));
+    stage.wait(pause)?;
+    stage.kept_down.clear();
+    NODES.skip(1).for_each(|node| stage.world.start(node));
+    stage.heal()
+}
