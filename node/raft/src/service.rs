@@ -2,6 +2,7 @@
 
 mod brake;
 mod convert;
+mod in_batches;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -35,6 +36,7 @@ use crate::types::{LogId, Peer as NewNode, Types, log_id_from_wire, versions_to_
 use crate::{agreement, snapshot, unanswered};
 use brake::Brake;
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
+use in_batches::InBatches;
 
 /// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
 /// so, which is how a cluster forms.
@@ -351,6 +353,8 @@ impl Peer for PeerApi {
             })
             .take_while(|request| futures::future::ready(request.is_ok()))
             .filter_map(|request| futures::future::ready(request.ok()));
+        let mut batches = InBatches::default();
+        let rest = rest.map(move |request| batches.pass(request));
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.answered();

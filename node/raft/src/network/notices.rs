@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep};
 
 use crate::types::Types;
 
-/// So much later than the leader a follower applies an entry, at most, if no other follows.
+/// So much later than the leader a follower hears of a commit, at most, if no entry follows.
 pub(super) const NOTICE_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// The same requests, but for notices that a later one makes needless. The first is never a notice: it finds

@@ -1,0 +1,86 @@
+//! A follower applies short entries in batches.
+//!
+//! Nobody waits for a follower to apply. When entries come one by one, each would wake the task that applies,
+//! and find the processor's caches cold. So Raft hears of a commit only once in several entries. When the
+//! entries pause, the leader's notice (`network/notices.rs`) ends the batch.
+
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+
+use crate::types::Types;
+
+/// Raft hears of a commit when so many entries have arrived since the last one,
+const ENTRIES_MAX: usize = 16;
+/// or so many bytes of them. A follower that becomes the leader has that much more to apply.
+const BYTES_MAX: usize = 32 << 10;
+
+/// What has arrived on one stream since Raft last heard of a commit.
+#[derive(Default)]
+pub(super) struct InBatches {
+    entries: usize,
+    bytes: usize,
+}
+
+impl InBatches {
+    /// The same request, without its commit if that can wait.
+    pub(super) fn pass(&mut self, mut request: AppendEntriesRequest<Types>) -> AppendEntriesRequest<Types> {
+        // Without an entry beyond the commit, no further notice would follow.
+        let mut can_wait =
+            request.entries.last().is_some_and(|last| Some(last.log_id) > request.leader_commit);
+        for entry in &request.entries {
+            self.entries += 1;
+            match &entry.payload {
+                EntryPayload::Normal(commands) => self.bytes += commands.0.len(),
+                // A new leader or other members: until those are applied, nothing waits.
+                EntryPayload::Blank | EntryPayload::Membership(_) => can_wait = false,
+            }
+        }
+        if can_wait && self.entries < ENTRIES_MAX && self.bytes < BYTES_MAX {
+            request.leader_commit = None;
+        } else {
+            *self = Self::default();
+        }
+        request
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Commands, Entry, LeaderId, LogId, Vote};
+
+    fn id(index: u64) -> LogId {
+        LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index }
+    }
+
+    fn entry(index: u64, bytes: usize) -> Vec<Entry> {
+        vec![Entry { log_id: id(index), payload: EntryPayload::Normal(Commands(vec![0; bytes].into())) }]
+    }
+
+    /// Whether Raft hears of the commit that comes with these entries.
+    fn hears(batches: &mut InBatches, entries: Vec<Entry>, committed: u64) -> bool {
+        let (vote, leader_commit) = (Vote::new_committed(1, 1), Some(id(committed)));
+        let request = AppendEntriesRequest { vote, prev_log_id: None, leader_commit, entries };
+        batches.pass(request).leader_commit.is_some()
+    }
+
+    #[test]
+    fn a_batch_ends_with_its_entries_or_its_bytes() {
+        let heard_at = |bytes| {
+            let mut batches = InBatches::default();
+            Vec::from_iter((1..=33).filter(|index| hears(&mut batches, entry(*index, bytes), index - 1)))
+        };
+        assert_eq!(heard_at(100), [16, 32]);
+        assert_eq!(heard_at(3 << 10), [11, 22, 33]);
+        assert_eq!(heard_at(BYTES_MAX).len(), 33);
+    }
+
+    #[test]
+    fn a_commit_waits_only_if_a_later_one_will_follow() {
+        let batches = &mut InBatches::default();
+        assert!(!hears(batches, entry(5, 100), 4));
+        assert!(hears(batches, Vec::new(), 5), "a notice");
+        assert!(hears(batches, entry(6, 100), 6), "the others were faster, and no notice follows");
+        assert!(hears(batches, vec![Entry { log_id: id(7), payload: EntryPayload::Blank }], 6));
+    }
+}
