@@ -13,6 +13,7 @@ use twox_hash::XxHash3_128;
 use crate::limits::LONG_ROW_BYTES;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, Table, key};
+use crate::undo::Undo;
 
 /// A store that keeps the digest while rows change, and counts how many are touched. [`Digested::finish`]
 /// writes it.
@@ -27,7 +28,9 @@ pub(crate) struct Digested<'a, S> {
     /// Whether entries before this one left nothing to do, as mostly: each kind of it is asked for, one after
     /// the other. None: nobody has asked yet.
     nothing_left: Cell<Option<bool>>,
-    undo: Option<Undo>,
+    /// The sum at [`Digested::begin`], while writes can be taken back.
+    sum_before: Option<u128>,
+    undo: Undo,
 }
 
 /// Whether a write looks if the row is what its caller says: that costs too much in production.
@@ -50,13 +53,6 @@ impl Memo {
     }
 }
 
-/// How it was before what may be taken back.
-struct Undo {
-    sum: u128,
-    /// What was written since, in order, with what was there before.
-    rows: Vec<(Key, Option<Bytes>)>,
-}
-
 impl<'a, S: Store> Digested<'a, S> {
     pub(crate) fn open(store: &'a mut S) -> Result<Self, StoreError> {
         let sum = stored(store)?;
@@ -67,7 +63,8 @@ impl<'a, S: Store> Digested<'a, S> {
             touched: Cell::new(0),
             memos: RefCell::default(),
             nothing_left: Cell::new(None),
-            undo: None,
+            sum_before: None,
+            undo: Undo::default(),
         })
     }
 
@@ -126,7 +123,7 @@ impl<'a, S: Store> Digested<'a, S> {
         self.add(key, &value);
         self.touch(value.len());
         self.forget(key);
-        self.note(key)?;
+        self.note(key, old);
         self.store.put(key, value)
     }
 
@@ -155,48 +152,46 @@ impl<'a, S: Store> Digested<'a, S> {
         self.subtract(key, old);
         self.touch(old.len());
         self.forget(key);
-        self.note(key)?;
+        self.note(key, Some(old));
         self.store.delete(key)
     }
 
-    /// Removes a body row, which no digest counts: it need not be read for that.
+    /// Removes a body row, which no digest counts: it need not be read for that. After
+    /// [`Digested::begin`] it stays until [`Digested::keep`]; no other row leads to it any more.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
         debug_assert!(!counted(key));
         self.touch(0);
-        self.note(key)?;
+        if self.sum_before.is_some() {
+            self.undo.forget_body(key);
+            return Ok(());
+        }
         self.store.delete(key)
     }
 
     /// From now on writes can be taken back.
     pub(crate) fn begin(&mut self) {
-        self.undo = Some(Undo { sum: self.sum, rows: Vec::new() });
+        self.sum_before = Some(self.sum);
     }
 
     /// The writes since [`Digested::begin`] stay.
-    pub(crate) fn keep(&mut self) {
-        self.undo = None;
+    pub(crate) fn keep(&mut self) -> Result<(), StoreError> {
+        self.sum_before = None;
+        self.undo.keep(self.store)
     }
 
     /// Takes back the writes since [`Digested::begin`].
     pub(crate) fn take_back(&mut self) -> Result<(), StoreError> {
-        let Some(undo) = self.undo.take() else { return Ok(()) };
+        let Some(sum) = self.sum_before.take() else { return Ok(()) };
         self.memos.borrow_mut().clear();
-        self.sum = undo.sum;
-        for (key, old) in undo.rows.into_iter().rev() {
-            match old {
-                Some(value) => self.store.put(&key, value)?,
-                None => self.store.delete(&key)?,
-            }
-        }
-        Ok(())
+        self.sum = sum;
+        self.undo.take_back(self.store)
     }
 
     /// Remembers a row that is about to be written, if that may be taken back.
-    fn note(&mut self, key: &Key) -> Result<(), StoreError> {
-        if let Some(undo) = &mut self.undo {
-            undo.rows.push((key.clone(), self.store.get(key)?));
+    fn note(&mut self, key: &Key, old: Option<&[u8]>) {
+        if self.sum_before.is_some() {
+            self.undo.note(key, old);
         }
-        Ok(())
     }
 
     /// Writes the digest itself.

@@ -1,7 +1,7 @@
 //! One entry being applied: the rows with their digest, the header rows that every command touches (decoded
 //! once and written back once), the effects so far, and the subscriptions that need an assignment afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
@@ -10,6 +10,7 @@ use quorate_simpoint::{Bug, planted};
 use crate::digest::Digested;
 use crate::effect::Effect;
 use crate::error::Stop;
+use crate::slots::Slots;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent};
 use crate::tables::{Key, LaneId, QueueId, SubId, key, time};
@@ -127,7 +128,7 @@ impl<'a, S: Store> Tx<'a, S> {
             self.traced.truncate(traced);
             self.unsent.truncate(unsent);
         }
-        self.rows.keep();
+        self.rows.keep()?;
         self.namespaces.keep();
         self.queues.keep();
         self.subs.keep();
@@ -304,7 +305,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A subscription's number is given up: what stands under it is swept, and must not be written any more.
     pub(crate) fn forget_lanes(&mut self, sub: SubId) {
-        self.lanes.slots.retain(|id, _| id.sub != sub);
+        self.lanes.retain(|id| id.sub != sub);
     }
 
     /// The subscription that has a seat.
@@ -360,135 +361,6 @@ impl<'a, S: Store> Tx<'a, S> {
             self.rows.insert(&key::waiting(sub, id), Bytes::new())?;
             if let Some(sub) = self.find_sub(sub)? {
                 sub.waiting = sub.waiting.saturating_add(1);
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A header row that is worth keeping decoded during an entry.
-trait Header: Message + Default + Clone {
-    type Id: Ord + Copy;
-    fn key(id: Self::Id) -> Key;
-    /// A row that says nothing is not kept.
-    fn is_void(&self) -> bool {
-        false
-    }
-}
-
-impl Header for Namespace {
-    type Id = u32;
-    fn key(id: u32) -> Key {
-        key::namespace(id)
-    }
-
-    fn is_void(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl Header for Queue {
-    type Id = QueueId;
-    fn key(id: QueueId) -> Key {
-        key::queue(id)
-    }
-}
-
-impl Header for Sub {
-    type Id = SubId;
-    fn key(id: SubId) -> Key {
-        key::sub(id)
-    }
-}
-
-impl Header for Consumer {
-    type Id = u64;
-    fn key(id: u64) -> Key {
-        key::consumer(id)
-    }
-}
-
-impl Header for Producer {
-    type Id = u64;
-    fn key(id: u64) -> Key {
-        key::producer(id)
-    }
-}
-
-impl Header for Lane {
-    type Id = LaneId;
-    fn key(id: LaneId) -> Key {
-        key::lane(id.sub, id.lane)
-    }
-
-    fn is_void(&self) -> bool {
-        Lane::is_void(self)
-    }
-}
-
-struct Slots<T: Header> {
-    slots: BTreeMap<T::Id, Slot<T>>,
-    /// How the rows were that were touched since [`Slots::begin`].
-    undo: Option<BTreeMap<T::Id, Option<T>>>,
-}
-
-struct Slot<T> {
-    /// As the store has it.
-    stored: Option<Bytes>,
-    /// As it is now.
-    row: Option<T>,
-}
-
-impl<T: Header> Slots<T> {
-    fn new() -> Self {
-        Self { slots: BTreeMap::new(), undo: None }
-    }
-
-    fn load(&mut self, rows: &impl Read, id: T::Id) -> Result<&mut Option<T>, StoreError> {
-        use std::collections::btree_map::Entry;
-        let row = match self.slots.entry(id) {
-            Entry::Occupied(slot) => &mut slot.into_mut().row,
-            Entry::Vacant(slot) => {
-                let key = T::key(id);
-                let stored = rows.get(&key)?;
-                let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
-                &mut slot.insert(Slot { stored, row }).row
-            }
-        };
-        if let Some(undo) = &mut self.undo {
-            undo.entry(id).or_insert_with(|| row.clone());
-        }
-        Ok(row)
-    }
-
-    /// From now on changes can be taken back.
-    fn begin(&mut self) {
-        self.undo = Some(BTreeMap::new());
-    }
-
-    fn keep(&mut self) {
-        self.undo = None;
-    }
-
-    fn take_back(&mut self) {
-        for (id, row) in self.undo.take().into_iter().flatten() {
-            if let Some(slot) = self.slots.get_mut(&id) {
-                slot.row = row;
-            }
-        }
-    }
-
-    fn write<S: Store>(&mut self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
-        for (id, slot) in &self.slots {
-            match (&slot.stored, slot.row.as_ref().filter(|row| !row.is_void())) {
-                (old, Some(row)) => {
-                    let new = Bytes::from(row.encode_to_vec());
-                    if old.as_ref() != Some(&new) {
-                        rows.replace(&T::key(*id), old.as_deref(), new)?;
-                    }
-                }
-                (Some(old), None) => rows.remove(&T::key(*id), old)?,
-                (None, None) => {}
             }
         }
         Ok(())

@@ -62,23 +62,29 @@ impl Deref for Key {
     }
 }
 
+// Each step takes the key by value. A call would copy all of its room.
 impl Key {
+    #[inline(always)]
     fn table(table: Table) -> Self {
         Self { len: 0, bytes: [0; KEY_BYTES_MAX] }.u8(table as u8)
     }
 
+    #[inline(always)]
     fn u8(self, value: u8) -> Self {
         self.raw(&[value])
     }
 
+    #[inline(always)]
     fn u32(self, value: u32) -> Self {
         self.raw(&value.to_be_bytes())
     }
 
+    #[inline(always)]
     fn u64(self, value: u64) -> Self {
         self.raw(&value.to_be_bytes())
     }
 
+    #[inline(always)]
     fn raw(mut self, part: &[u8]) -> Self {
         let end = self.len + part.len();
         self.bytes[self.len..end].copy_from_slice(part);
@@ -86,14 +92,17 @@ impl Key {
         self
     }
 
+    #[inline(always)]
     fn u128(self, value: u128) -> Self {
         self.raw(&value.to_be_bytes())
     }
 
+    #[inline(always)]
     fn queue(self, id: QueueId) -> Self {
         self.u32(id.namespace).u64(id.queue)
     }
 
+    #[inline(always)]
     fn sub(self, id: SubId) -> Self {
         self.queue(id.queue).u32(id.sub)
     }

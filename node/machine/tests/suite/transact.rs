@@ -15,6 +15,8 @@ use quorate_machine::limits::{
 };
 use quorate_machine::read;
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
+use quorate_machine::store::{Read, Store, StoreError};
+use quorate_machine::tables::Table;
 
 /// Big enough that a storage would leave it in the log.
 const BIG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\
@@ -207,5 +209,50 @@ proptest! {
         let applied = quorate_machine::apply(&mut world.store, &Bytes::from(bytes));
         prop_assert!(!matches!(applied, Err(quorate_machine::ApplyError::Store(_))), "memory works");
         check::check(&world.store).map_err(TestCaseError::fail)?;
+    }
+}
+
+/// A store whose bodies must not be read.
+struct ColdBodies<'a, S>(&'a mut S);
+
+impl<S: Read> Read for ColdBodies<'_, S> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let found = self.0.get(key)?;
+        assert!(found.is_none() || key[0] != Table::Body as u8, "a body was read");
+        Ok(found)
+    }
+
+    fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.0.first(from, to)
+    }
+
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.0.last(from, to)
+    }
+}
+
+impl<S: Store> Store for ColdBodies<'_, S> {
+    fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError> {
+        self.0.put(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        self.0.delete(key)
+    }
+}
+
+/// A follower would have to fetch the bodies of a backlog from its disk.
+#[test]
+fn the_bodies_that_it_acknowledges_are_not_read_and_go_only_if_it_is_kept() {
+    let (mut world, got) = world();
+    let settle: Vec<SettleLease> = got.iter().copied().map(ack).collect();
+    for (queue, is_kept) in [("full", false), ("jobs", true)] {
+        let all =
+            Transact { settle: settle.clone(), publish: vec![to(queue, &["x"])], ..Transact::default() };
+        let entry = Batch::new(world.clock_ms, vec![Verb::Transact(all).into()]).encode();
+        let applied =
+            quorate_machine::apply(&mut ColdBodies(&mut world.store), &entry).expect("memory works");
+        assert_eq!(applied.replies[0].is_ok(), is_kept);
+        check::check(&world.store).expect("each chunk has its body, and no other body is left");
     }
 }

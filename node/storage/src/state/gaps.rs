@@ -6,9 +6,8 @@
 //! put there ends the stretch. Nothing depends on what is noted but the time that it takes.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use bytes::Bytes;
+use super::key::Key;
 
 /// Fewer removed rows are stepped over as quickly as they are noted. Tests note every one.
 const DEAD_MIN: usize = if cfg!(test) { 1 } else { 16 };
@@ -17,19 +16,19 @@ const GAPS_MAX: usize = 1024;
 
 /// Stretches of keys without a row, `from <= key < to`, apart from each other.
 #[derive(Default)]
-pub(crate) struct Gaps(BTreeMap<Bytes, Bytes>);
+pub(crate) struct Gaps(BTreeMap<Key, Key>);
 
 impl Gaps {
     /// The first key from there on that may have a row.
-    pub fn after(&self, from: &[u8]) -> Option<Bytes> {
-        let (_, to) = self.0.range::<[u8], _>((Unbounded, Included(from))).next_back()?;
-        (from < to).then(|| to.clone())
+    pub fn after(&self, from: &[u8]) -> Option<Key> {
+        let (_, to) = self.0.range(..=Key::new(from)).next_back()?;
+        (*from < **to).then(|| to.clone())
     }
 
     /// Below which key a row may be, of those below `to`.
-    pub fn before(&self, to: &[u8]) -> Option<Bytes> {
-        let (from, end) = self.0.range::<[u8], _>((Unbounded, Excluded(to))).next_back()?;
-        (to <= end).then(|| from.clone())
+    pub fn before(&self, to: &[u8]) -> Option<Key> {
+        let (from, end) = self.0.range(..Key::new(to)).next_back()?;
+        (*to <= **end).then(|| from.clone())
     }
 
     /// A read stepped over so many removed rows, and there is none else from `from` to below `to`.
@@ -37,9 +36,9 @@ impl Gaps {
         if dead < DEAD_MIN || from >= to {
             return;
         }
-        let (mut from, mut to) = (Bytes::copy_from_slice(from), Bytes::copy_from_slice(to));
+        let (mut from, mut to) = (Key::new(from), Key::new(to));
         // Those that it touches become one with it.
-        while let Some((other, end)) = self.0.range::<[u8], _>((Unbounded, Included(&to[..]))).next_back()
+        while let Some((other, end)) = self.0.range(..=&to).next_back()
             && *end >= from
         {
             let other = other.clone();
@@ -55,15 +54,10 @@ impl Gaps {
 
     /// A row is put at `key`.
     pub fn end_at(&mut self, key: &[u8]) {
-        if self.0.is_empty() || self.after(key).is_none() {
-            return;
-        }
-        let Some((from, to)) = self.0.range::<[u8], _>((Unbounded, Included(key))).next_back() else {
-            return;
-        };
+        let key = Key::new(key);
+        let Some((from, to)) = self.0.range(..=&key).next_back().filter(|(_, to)| key < **to) else { return };
         let (from, to) = (from.clone(), to.clone());
         self.0.remove(&from);
-        let key = Bytes::copy_from_slice(key);
         let next = next_to(&key);
         if from < key {
             self.0.insert(from, key);
@@ -80,8 +74,8 @@ impl Gaps {
 }
 
 /// The key that comes next to `key`.
-pub(crate) fn next_to(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
+pub(crate) fn next_to(key: &[u8]) -> Key {
+    Key::new(&[key, &[0]].concat())
 }
 
 #[cfg(test)]
@@ -159,16 +153,22 @@ mod tests {
     fn a_stretch_grows_and_is_cut() {
         let mut gaps = Gaps::default();
         gaps.note(9, b"b", b"f");
-        assert_eq!((gaps.after(b"a"), gaps.after(b"b"), gaps.after(b"f")), (None, Some("f".into()), None));
-        assert_eq!((gaps.before(b"g"), gaps.before(b"f"), gaps.before(b"b")), (None, Some("b".into()), None));
+        assert_eq!(
+            (gaps.after(b"a"), gaps.after(b"b"), gaps.after(b"f")),
+            (None, Some(Key::new(b"f")), None)
+        );
+        assert_eq!(
+            (gaps.before(b"g"), gaps.before(b"f"), gaps.before(b"b")),
+            (None, Some(Key::new(b"b")), None)
+        );
         gaps.note(9, b"f", b"h");
-        assert_eq!(gaps.after(b"c"), Some("h".into()));
+        assert_eq!(gaps.after(b"c"), Some(Key::new(b"h")));
         gaps.note(0, b"m", b"n");
         assert_eq!(gaps.after(b"m"), None, "there was nothing to step over");
         gaps.end_at(b"d");
         assert_eq!(
             (gaps.after(b"c"), gaps.after(b"d"), gaps.after(b"e")),
-            (Some("d".into()), None, Some("h".into()))
+            (Some(Key::new(b"d")), None, Some(Key::new(b"h")))
         );
         gaps.forget();
         assert_eq!(gaps.after(b"c"), None);

@@ -53,7 +53,10 @@ impl Ord for Key {
                 return own.cmp(&other);
             }
         }
-        self[..].cmp(&other[..])
+        match (&self.whole, &other.whole) {
+            (Whole::Short(own), Whole::Short(other)) => own.cmp(other),
+            _ => self[..].cmp(&other[..]),
+        }
     }
 }
 

@@ -1,0 +1,161 @@
+//! The header rows that an entry has touched: decoded once, and written back once.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::digest::Digested;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Consumer, Lane, Namespace, Producer, Queue, Sub};
+use crate::tables::{Key, LaneId, QueueId, SubId, key};
+
+/// A header row that is worth keeping decoded during an entry.
+pub(crate) trait Header: Message + Default + Clone {
+    type Id: Ord + Copy;
+    fn key(id: Self::Id) -> Key;
+    /// A row that says nothing is not kept.
+    fn is_void(&self) -> bool {
+        false
+    }
+}
+
+impl Header for Namespace {
+    type Id = u32;
+    fn key(id: u32) -> Key {
+        key::namespace(id)
+    }
+
+    fn is_void(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Header for Queue {
+    type Id = QueueId;
+    fn key(id: QueueId) -> Key {
+        key::queue(id)
+    }
+}
+
+impl Header for Sub {
+    type Id = SubId;
+    fn key(id: SubId) -> Key {
+        key::sub(id)
+    }
+}
+
+impl Header for Consumer {
+    type Id = u64;
+    fn key(id: u64) -> Key {
+        key::consumer(id)
+    }
+}
+
+impl Header for Producer {
+    type Id = u64;
+    fn key(id: u64) -> Key {
+        key::producer(id)
+    }
+}
+
+impl Header for Lane {
+    type Id = LaneId;
+    fn key(id: LaneId) -> Key {
+        key::lane(id.sub, id.lane)
+    }
+
+    fn is_void(&self) -> bool {
+        Lane::is_void(self)
+    }
+}
+
+/// The rows of one table.
+pub(crate) struct Slots<T: Header> {
+    /// Boxed: most entries touch one row, and a node of the tree has room for eleven.
+    slots: BTreeMap<T::Id, Box<Slot<T>>>,
+    /// Whether changes can be taken back.
+    is_begun: bool,
+    /// How the rows were that were touched since [`Slots::begin`].
+    undo: Vec<(T::Id, Option<T>)>,
+}
+
+struct Slot<T> {
+    /// As the store has it.
+    stored: Option<Bytes>,
+    /// As it is now.
+    row: Option<T>,
+    /// Whether it is in [`Slots::undo`].
+    is_noted: bool,
+}
+
+impl<T: Header> Slots<T> {
+    pub(crate) fn new() -> Self {
+        Self { slots: BTreeMap::new(), is_begun: false, undo: Vec::new() }
+    }
+
+    pub(crate) fn load(&mut self, rows: &impl Read, id: T::Id) -> Result<&mut Option<T>, StoreError> {
+        let slot = match self.slots.entry(id) {
+            Entry::Occupied(slot) => slot.into_mut(),
+            Entry::Vacant(slot) => {
+                let key = T::key(id);
+                let stored = rows.get(&key)?;
+                let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
+                slot.insert(Box::new(Slot { stored, row, is_noted: false }))
+            }
+        };
+        if self.is_begun && !slot.is_noted {
+            slot.is_noted = true;
+            self.undo.push((id, slot.row.clone()));
+        }
+        Ok(&mut slot.row)
+    }
+
+    /// The other rows are not written back.
+    pub(crate) fn retain(&mut self, stays: impl Fn(&T::Id) -> bool) {
+        self.slots.retain(|id, _| stays(id));
+    }
+
+    /// From now on changes can be taken back.
+    pub(crate) fn begin(&mut self) {
+        self.is_begun = true;
+    }
+
+    /// The changes since [`Slots::begin`] stay.
+    pub(crate) fn keep(&mut self) {
+        self.end(|_, _| {});
+    }
+
+    /// Takes back the changes since [`Slots::begin`].
+    pub(crate) fn take_back(&mut self) {
+        self.end(|row, before| *row = before);
+    }
+
+    fn end(&mut self, each: impl Fn(&mut Option<T>, Option<T>)) {
+        self.is_begun = false;
+        while let Some((id, before)) = self.undo.pop() {
+            if let Some(slot) = self.slots.get_mut(&id) {
+                slot.is_noted = false;
+                each(&mut slot.row, before);
+            }
+        }
+    }
+
+    /// Writes the rows that have changed.
+    pub(crate) fn write<S: Store>(&mut self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
+        for (id, slot) in &self.slots {
+            match (&slot.stored, slot.row.as_ref().filter(|row| !row.is_void())) {
+                (old, Some(row)) => {
+                    let new = Bytes::from(row.encode_to_vec());
+                    if old.as_ref() != Some(&new) {
+                        rows.replace(&T::key(*id), old.as_deref(), new)?;
+                    }
+                }
+                (Some(old), None) => rows.remove(&T::key(*id), old)?,
+                (None, None) => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! What it takes to leave the rows as they were before a transaction (P6).
+//!
+//! Nearly every transaction is kept, so noting a write reads no row, and the transactions of an entry share
+//! one buffer. A body is not noted at all, since it may have to come from the disk: it stays until the
+//! transaction is kept.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::store::{Store, StoreError};
+
+/// The writes of one transaction.
+#[derive(Default)]
+pub(crate) struct Undo {
+    /// Keys and values, back to back.
+    bytes: Vec<u8>,
+    /// Each key that was written, in order, with its former value.
+    rows: Vec<(Range<usize>, Option<Range<usize>>)>,
+    /// The keys of the bodies that are to go.
+    bodies: Vec<Range<usize>>,
+}
+
+impl Undo {
+    /// Notes a row that is about to be written.
+    pub(crate) fn note(&mut self, key: &[u8], old: Option<&[u8]>) {
+        let row = (self.copy(key), old.map(|old| self.copy(old)));
+        self.rows.push(row);
+    }
+
+    /// Notes a body that goes if the transaction is kept.
+    pub(crate) fn forget_body(&mut self, key: &[u8]) {
+        let key = self.copy(key);
+        self.bodies.push(key);
+    }
+
+    /// Ends a transaction whose writes stay.
+    pub(crate) fn keep(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
+        self.bodies.drain(..).try_for_each(|key| store.delete(&self.bytes[key]))?;
+        self.rows.clear();
+        self.bytes.clear();
+        Ok(())
+    }
+
+    /// Ends a transaction that was refused.
+    pub(crate) fn take_back(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
+        for (key, old) in self.rows.drain(..).rev() {
+            match old {
+                Some(old) => store.put(&self.bytes[key], Bytes::copy_from_slice(&self.bytes[old]))?,
+                None => store.delete(&self.bytes[key])?,
+            }
+        }
+        self.bodies.clear();
+        self.bytes.clear();
+        Ok(())
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Range<usize> {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(bytes);
+        start..self.bytes.len()
+    }
+}
