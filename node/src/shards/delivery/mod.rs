@@ -73,7 +73,11 @@ async fn dispatch(
     due.send_replace(stored.unwrap_or_default());
     let leadership = replica.leadership();
     while let Some(entry) = applied.recv().await {
-        due.send_if_modified(|due| std::mem::replace(due, entry.next_deadline_ms) != entry.next_deadline_ms);
+        // Nearly every settle puts the deadline off. The ticker sees that when it wakes for the former one.
+        due.send_if_modified(|due| {
+            let former = std::mem::replace(due, entry.next_deadline_ms);
+            due.unwrap_or(u64::MAX) < former.unwrap_or(u64::MAX)
+        });
         if buggify("node/delivery/late") {
             tokio::time::sleep(LATE).await;
         }

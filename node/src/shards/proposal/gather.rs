@@ -90,7 +90,9 @@ impl Gathering {
                 };
                 // The runtime runs whom a command wakes next of all. Those who are ready to hand in theirs
                 // come first.
-                tokio::task::yield_now().await;
+                if first.urgency == Urgency::AtOnce {
+                    tokio::task::yield_now().await;
+                }
                 first
             }
         };
