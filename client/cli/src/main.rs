@@ -339,7 +339,7 @@ fn main() -> ExitCode {
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
-    let runtime = match runtime_for(&mut cli.verb).enable_all().build() {
+    let runtime = match runtime_for(&mut cli.verb) {
         Ok(runtime) => runtime,
         Err(error) => return Failure::new(format!("the runtime cannot start: {error}"), "").report(format),
     };
@@ -358,11 +358,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn runtime_for(verb: &mut Verb) -> tokio::runtime::Builder {
+fn runtime_for(verb: &mut Verb) -> std::io::Result<tokio::runtime::Runtime> {
     match verb {
         #[cfg(feature = "node")]
         Verb::Serve(args) => args.runtime(),
-        _ => tokio::runtime::Builder::new_multi_thread(),
+        _ => tokio::runtime::Runtime::new(),
     }
 }
 

@@ -6,6 +6,7 @@ mod recent;
 mod secured;
 pub(super) mod serve;
 mod settings;
+mod standby;
 mod stop;
 mod systemd;
 mod traces;

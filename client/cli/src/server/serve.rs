@@ -11,7 +11,7 @@ use quorate_node::service::traces::Traces;
 use quorate_node::{Components, Config, Node, StartError, pod};
 use quorate_raft::Ending;
 use quorate_storage::disk::{DiskRunner as _, Threads};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -110,8 +110,8 @@ pub struct Args {
     /// and deleting need it [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
-    /// Threads for clients and consensus, up to 1024; 0: one for each core. With 1 a quiet node needs less
-    /// CPU, but a slow read of the disk delays everything [default: 0]
+    /// Threads for clients and consensus, up to 1024; 0: one for each core. A quiet node uses one of them.
+    /// With 1 a slow read of the disk delays everything [default: 0]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
     /// The leader speaks to its followers this often [default: 100ms]
@@ -200,16 +200,16 @@ pub struct Args {
 
 impl Args {
     /// The runtime that the settings ask for. [`run`] reports what is wrong with them.
-    pub fn runtime(&mut self) -> Builder {
+    pub fn runtime(&mut self) -> std::io::Result<Runtime> {
         let settings = self.first.insert(Settings::gather(self.flags(), self.config.as_deref()));
         let threads = settings.as_ref().map_or(Ok(0), Settings::threads);
         let mut runtime = Builder::new_multi_thread();
         match threads {
             Ok(0) | Err(_) => {}
-            Ok(1) => runtime = Builder::new_current_thread(),
+            Ok(1) => return Builder::new_current_thread().enable_all().build(),
             Ok(threads) => _ = runtime.worker_threads(threads),
         }
-        runtime
+        super::standby::runtime(runtime.enable_all())
     }
 
     fn flags(&self) -> BTreeMap<&'static str, String> {

@@ -88,8 +88,7 @@ impl Gathering {
                         break first;
                     }
                 };
-                // The runtime runs whom a command wakes next of all. Those who are ready to hand in theirs
-                // come first.
+                // Those who are ready to hand in their commands come first.
                 if first.urgency == Urgency::AtOnce {
                     tokio::task::yield_now().await;
                 }
