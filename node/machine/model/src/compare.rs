@@ -386,17 +386,12 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
         .map(|(position, row)| (position, row.published_at_ms, row.bytes.clone()))
         .collect();
     same(&format!("what {name} stores"), &found, &expected)?;
-    let is_sparse = queue.settings.retain.latest_per_key;
-    let is_lost = |position: u64| queue.positions().contains(&position) && queue.message(position).is_lost;
-    let is_missing = |position: &u64| {
-        !queue.is_stored(*position) && (!is_sparse || *position < queue.past_to || is_lost(*position))
-    };
-    let expected: Vec<u64> = (1..queue.next_position()).filter(is_missing).collect();
     // Of what was superseded it is not said why it left: with others for their age, or before that.
     let is_superseded =
         |position: &u64| queue.positions().contains(position) && queue.is_superseded(*position);
     missing.retain(|position| !is_superseded(position));
-    let expected: Vec<u64> = expected.into_iter().filter(|position| !is_superseded(position)).collect();
+    let is_missing = |position: &u64| !queue.is_stored(*position) && !is_superseded(position);
+    let expected: Vec<u64> = (1..queue.next_position()).filter(is_missing).collect();
     same(&format!("what is missing of {name}"), &missing, &expected)
 }
 

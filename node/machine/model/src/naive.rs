@@ -191,8 +191,6 @@ pub struct Queue {
     pub subs: BTreeMap<String, Sub>,
     /// The highest number that a subscription ever had.
     pub last_sub: u32,
-    /// Position after the last batch that was found to be beyond the bounds of age, size or number.
-    pub past_to: u64,
     /// The machine may still store what is not needed any more, until a tick: until then nothing should ask
     /// where storage begins.
     pub is_unswept: bool,

@@ -58,7 +58,6 @@ impl Naive {
             batches: Vec::new(),
             subs: BTreeMap::new(),
             last_sub: 0,
-            past_to: 0,
             is_unswept: false,
             traced: Vec::new(),
             is_trace_cut: false,

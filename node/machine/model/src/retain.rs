@@ -60,7 +60,6 @@ impl Queue {
         for at in 0..self.batches.len() {
             if self.is_beyond(&self.batches[at], time_ms) {
                 self.batches[at].is_past = true;
-                self.past_to = self.past_to.max(self.batches[at].end);
             }
         }
         if self.settings.retain.until_done {

@@ -321,7 +321,6 @@ impl Queue {
             }
             if end <= to {
                 self.batches[at].is_past = true;
-                self.past_to = self.past_to.max(end);
             }
         }
         wrong

@@ -51,6 +51,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     *tx.find_queue(id)? = Some(Queue {
         created_at_ms,
         next_position,
+        former_last: next_position - 1,
         first_token: former.next_token,
         revision: 1,
         settings: queue,

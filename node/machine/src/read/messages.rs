@@ -80,8 +80,9 @@ pub fn messages(
         return Err(Refusal::OutOfRange { position: from, first, next: end }.into());
     }
     // Where only the latest of each key are retained, what is gone was superseded, unless another bound took
-    // it.
-    let missing_end = if row.settings.retain.latest_per_key { row.passed_to } else { u64::MAX };
+    // it or its queue was deleted.
+    let removed_to = row.passed_to.max(row.former_last + 1);
+    let missing_end = if row.settings.retain.latest_per_key { removed_to } else { u64::MAX };
     let page = Page { messages: Vec::new(), missing: Vec::new(), from, next: from, end };
     let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
     while filling.page.next < end && (filling.page.messages.len() as u64) < count {

@@ -116,6 +116,9 @@ pub(crate) struct Queue {
     /// Positions that no message ever had, ascending: one stretch for each loss of data that it went through.
     #[prost(message, repeated, tag = "15")]
     pub skipped: Vec<Skipped>,
+    /// The positions up to this one belong to deleted queues; 0: there are none.
+    #[prost(uint64, tag = "16")]
+    pub former_last: u64,
 }
 
 /// Positions that were left out.

@@ -320,3 +320,21 @@ fn what_waits_to_be_swept_is_not_brought_back_by_new_bounds() {
     }
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
 }
+
+/// Whoever keeps a copy of the latest of each key must learn that its copy is of a queue that is gone.
+#[test]
+fn the_positions_of_a_deleted_queue_are_missing_also_where_the_latest_of_each_key_is_retained() {
+    let retain = Retain { latest_per_key: true, ..NONE };
+    let mut world = create(retain);
+    publish_keys(&mut world, &["a".into(), "b".into()]).expect("they have keys");
+    world.delete("jobs").expect("it is there");
+    let queue = QueueSettings { retain, ..QueueSettings::default() };
+    let again = CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() };
+    world.one(Verb::CreateQueue(again)).expect("the name is free");
+    assert_eq!(page(&world, 1).missing, [(1, 3)]);
+    for _ in 0..2 {
+        publish_keys(&mut world, &["a".into()]).expect("it has a key");
+    }
+    let read = page(&world, 2);
+    assert_eq!((read.missing, read.messages[0].position), (vec![(2, 3)], 4), "3 is superseded");
+}
