@@ -143,14 +143,15 @@ fn in_need(host: &NodeHost) -> bool {
     is_short(host) || host.is_log_stalled() && stalls()
 }
 
-/// Whether a node could take over from that leader.
+/// Whether a node could take over from that leader. One that is short of room would be in need itself.
 fn could_lead(other: &NodeHost, leader: &NodeHost) -> bool {
     let last = |host: &NodeHost| host.shard().map_or(0, |shard| shard.replica.last_index());
     let is_voter = |shard: quorate_node::shards::Shard| {
         let membership = shard.replica.membership();
         membership.members.iter().any(|m| m.peer.name == other.name() && membership.is_voter(m.id))
     };
-    other.is_at_ease() && last(other) + LAG_ENTRIES_MAX > last(leader) && leader.shard().is_some_and(is_voter)
+    let is_well = other.is_at_ease() && !is_short(other);
+    is_well && last(other) + LAG_ENTRIES_MAX > last(leader) && leader.shard().is_some_and(is_voter)
 }
 
 #[cfg(test)]
