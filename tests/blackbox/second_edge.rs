@@ -3,6 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,7 +13,7 @@ use prost::Message as _;
 use quorate_machine::command::{Attach, CreateQueue, OpenProducer, Outcome, Put};
 use quorate_machine::message::Message;
 use quorate_machine::reply::Refusal;
-use quorate_node::clock::{Clock as _, SystemClock};
+use quorate_node::clock::{Clock, SystemClock};
 use quorate_node::service::access::Principal;
 use quorate_node::service::access::credentials::Credentials;
 use quorate_node::service::consume::{Event, Request, Urgency};
@@ -60,13 +62,17 @@ fn message(body: &'static str) -> Bytes {
 }
 
 async fn start(dir: &std::path::Path) -> Node {
+    start_with(dir, Arc::new(SystemClock)).await
+}
+
+async fn start_with(dir: &std::path::Path, clock: Arc<dyn Clock>) -> Node {
     let config = Config {
         bootstrap: vec![("n1".into(), "127.0.0.1:1".into())],
         peer_addr: "127.0.0.1:1".into(),
         disk_reserve_bytes: 16 << 20,
         ..Config::new("n1", dir)
     };
-    Node::start(config, Components { transport: Arc::new(Nowhere), ..Components::system() })
+    Node::start(config, Components { transport: Arc::new(Nowhere), clock, ..Components::system() })
         .await
         .expect("a node that needs no others")
 }
@@ -193,6 +199,50 @@ fn a_consumer_that_attaches_before_the_node_leads_gets_the_time_of_the_leader() 
         let Some(Ok(Event::Attached { now_ms, .. })) = events.next().await else { panic!("not attached") };
         assert!(now_ms + 500 > asked_ms, "asked at {asked_ms}, and it is said to be {now_ms}");
         drop(events);
+        node.shutdown().await;
+    };
+    let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };
+    crate::harness::runtime().block_on(in_time);
+}
+
+/// A clock that has skipped so many seconds.
+#[derive(Default)]
+struct Stepped(AtomicU64);
+
+impl Clock for Stepped {
+    fn now_ms(&self) -> u64 {
+        SystemClock.now_ms() + 1000 * self.skipped().as_secs()
+    }
+
+    fn skipped(&self) -> Duration {
+        s(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// The first leader after an outage steps in the same way, but stamps its step too soon for a test.
+#[test]
+fn a_read_after_a_step_of_time_shows_the_state_after_the_step() {
+    let dir = tempfile::TempDir::new().expect("a directory");
+    let all = async {
+        let clock = Arc::new(Stepped::default());
+        let node = start_with(dir.path(), clock.clone()).await;
+        let service = node.service().clone();
+        let context = service.admit_node(String::new()).expect("it is a member");
+        let queue = || CreateQueue { name: "jobs".into(), ..CreateQueue::default() };
+        while service.create_queue(&context, queue()).await.is_err() {}
+        let both = Transaction {
+            publish: vec![("jobs".into(), vec![message("old")])],
+            put: vec![Put { key: "lock".into(), value: "mine".into(), ttl_ms: 600_000, ..Put::default() }],
+            ..Transaction::default()
+        };
+        service.transact(&context, both).await.expect("it is carried out");
+        tokio::time::sleep(s(1) / 10).await; // the ticker has seen the deadline, and sleeps
+        clock.0.store(3600, Ordering::Relaxed);
+        let (found, _) = service.keys(&context, &["lock".into()]).await.expect("a state");
+        assert!(found.iter().all(|entry| entry.version == 0), "expired 50 minutes ago: {found:?}");
+        clock.0.store(7200, Ordering::Relaxed);
+        let (stat, _) = service.stat(&context, "jobs", String::new()).await.expect("a state");
+        assert_eq!(stat.oldest_age_ms / 60_000, 120);
         node.shutdown().await;
     };
     let in_time = async { tokio::time::timeout(s(60), all).await.expect("it does not stand still") };

@@ -32,7 +32,6 @@ impl Service {
         shard: &Shard,
         credentials: &Credentials,
     ) -> Result<Principal, AdmitError> {
-        // The time reads the state, too, so it is not asked for while the state is held.
         let now_ms = shard.time.likely_ms();
         let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
         match self.decide(first).await? {

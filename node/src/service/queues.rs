@@ -10,6 +10,7 @@ use super::access::{Need, Subject};
 use super::error::{CommandError, QueryError};
 use super::{Context, Service, bounded, or_default};
 use crate::shards::Shard;
+use crate::shards::proposal::UNSTAMPED_MS_MAX;
 
 const PEEK_DEFAULT: u32 = 20;
 
@@ -193,9 +194,7 @@ fn with_age(mut queue: QueueInfo, state: &impl Read, shard: &Shard) -> Result<Qu
 
 /// Where nothing happens no entry says what time it is, but the leader knows: messages grow older all the
 /// same.
-pub(super) fn aged(mut stat: Stat, state: &impl Read, shard: &Shard) -> Result<Stat, ReadError> {
-    if stat.first_position != 0 {
-        stat.oldest_age_ms += shard.time.now_ms().saturating_sub(read::now_ms(state)?);
-    }
-    Ok(stat)
+pub(super) fn aged(stat: Stat, state: &impl Read, shard: &Shard) -> Result<Stat, ReadError> {
+    let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(state)?);
+    Ok(stat.older_by(unstamped_ms.min(UNSTAMPED_MS_MAX)))
 }

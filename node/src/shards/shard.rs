@@ -124,6 +124,8 @@ impl Shard {
         for _ in 0..barriers + u32::from(buggify("node/shard/another_barrier")) {
             self.replica.read_barrier(READ_TIMEOUT).await.map_err(|e| self.not_done(e))?;
         }
+        // After an outage the state still has what has expired meanwhile.
+        self.time.stamped().await;
         let state = self.state().read(); // holds the next entry back until both are read
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
         Ok((look(&state), applied_index))

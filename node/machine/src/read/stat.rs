@@ -44,6 +44,17 @@ pub struct Stat {
     pub unseen: u64,
 }
 
+impl Stat {
+    /// The same so many milliseconds later, if no entry came meanwhile.
+    #[must_use]
+    pub fn older_by(mut self, passed_ms: u64) -> Self {
+        if self.first_position != 0 {
+            self.oldest_age_ms = self.oldest_age_ms.saturating_add(passed_ms);
+        }
+        self
+    }
+}
+
 /// Counts a subscription; an empty name means `default`. Refused if it does not exist.
 pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<Stat, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_machine::command::QueueSettings;
-use quorate_machine::read::{self, ReadError, Stat, SubInfo};
+use quorate_machine::read::{self, ReadError, Stat};
 use tokio::time::Instant;
 
 use super::samples::Samples;
 use super::table::{self as m, Metric};
 use crate::service::access::credentials::Credentials;
 use crate::service::error::{AdmitError, QueryError};
-use crate::service::queues::aged;
 use crate::service::{Context, Service};
 use crate::shards::{FIRST, Shard};
 
@@ -157,8 +156,9 @@ impl Found {
 fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
-    let stat = |sub: SubInfo| Ok((sub.name, aged(sub.stat, &state, shard)?));
-    subscriptions.map(stat).collect()
+    // Without the bound of a read: an alert on the age must also fire while no entry gets through.
+    let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
+    Ok(subscriptions.map(|sub| (sub.name, sub.stat.older_by(unstamped_ms))).collect())
 }
 
 fn unanswered(e: QueryError) -> AdmitError {

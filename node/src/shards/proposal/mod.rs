@@ -25,7 +25,7 @@ use gather::{Asker, Gathering, Waiting};
 
 pub use gather::{Answer, Hold, Room, Urgency};
 pub use limits::Limits;
-pub use time::{LeaderTime, STAMP_AGE_MS_MAX};
+pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
 /// How long a proposal waits when a simulation wants it to.
 const WAIT: Duration = Duration::from_millis(20);

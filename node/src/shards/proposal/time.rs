@@ -15,6 +15,8 @@
 //!   One of its electors may be far behind, so it looks again when it first hears another voter.
 //! * **A leader stamps something** every [`STAMP_AGE_MS_MAX`] at the latest, so that the last stamp says what
 //!   time it is to whoever comes next, also where nothing happens.
+//! * **A read shows no step that is not stamped**, since the next leader may not take that step. It waits for
+//!   the stamp, and counts [`UNSTAMPED_MS_MAX`] beyond the last one at most.
 //!
 //! What follows from it:
 //!
@@ -43,6 +45,10 @@ use crate::clock::Clock;
 
 /// A leader lets the last stamp grow no older than this.
 pub const STAMP_AGE_MS_MAX: u64 = 10_000;
+/// A leader's time that is further beyond the last stamp has stepped, or its entries do not get through.
+pub const UNSTAMPED_MS_MAX: u64 = 2 * STAMP_AGE_MS_MAX;
+/// How long a read waits for the stamp of a step, which the ticker sees within a second.
+const STAMP_PATIENCE: Duration = Duration::from_secs(2);
 /// Time is drawn towards the wall clock by one part in so many.
 const SLEW: u64 = 10;
 /// How often those who do not stamp look at the stamps of the leader.
@@ -127,6 +133,16 @@ impl LeaderTime {
     /// The latest stamp that was applied here; 0 if there was none.
     pub fn last_stamp_ms(&self) -> u64 {
         self.seen().stamp_ms
+    }
+
+    /// Returns when the last stamp is recent, or after [`STAMP_PATIENCE`]: a cluster that cannot write is
+    /// still read.
+    pub async fn stamped(&self) {
+        let until = Instant::now() + STAMP_PATIENCE;
+        while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX && Instant::now() < until
+        {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
     }
 
     /// Keeps up with the stamps of whoever leads, as long as the node runs.

@@ -19,8 +19,8 @@ use crate::check::report::Report;
 use crate::history::{Answer, Call, OpId};
 
 const CHECK: &str = "read";
-/// Leaders stamp something at least every 10 s; one that cannot is soon none any more.
-const AGE_MS_MAX: u64 = 60_000;
+/// What an age may count beyond the last stamp, by docs/semantics.md.
+const AGE_MS_MAX: u64 = 20_000;
 
 /// A peek for no number of messages means so many.
 const PEEK_DEFAULT: usize = 20;
