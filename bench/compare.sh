@@ -131,6 +131,8 @@ record() {
 # disk_rate: MB a second that three writers get onto the disk, each with a sync for 8 MiB. Nothing without O_DIRECT.
 disk_rate() {
     local writer part began writers=() failed=0
+    # The log writes from huge pages. From ordinary ones a virtual disk took only 0.6 times as much.
+    local -x GLIBC_TUNABLES=glibc.malloc.hugetlb=1
     began=$(date +%s%N)
     for writer in 1 2 3; do
         for part in {0..7}; do
