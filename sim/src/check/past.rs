@@ -123,7 +123,7 @@ impl QueuePast<'_> {
         let empty = self
             .stats
             .iter()
-            .find(|(op, stat)| stat.length == 0 && last.is_none_or(|last| last < op.invoked))?;
+            .find(|(op, stat)| stat.length + stat.unseen == 0 && last.is_none_or(|last| last < op.invoked))?;
         empty.0.returned.map(|(place, ..)| place)
     }
 }

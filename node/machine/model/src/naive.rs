@@ -327,6 +327,8 @@ pub struct Naive {
     pub(crate) data_loss_epoch: u64,
     /// No position, token or version below this is given out any more.
     pub(crate) numbers_from: u64,
+    /// For each subscription that waits to examine messages: the first other one that had a turn meanwhile.
+    pub(crate) passed_over: BTreeMap<(u64, u32), (u64, u32)>,
 }
 
 pub(crate) fn invalid(field: &'static str) -> Refusal {

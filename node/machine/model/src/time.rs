@@ -175,6 +175,7 @@ impl Naive {
 
     /// A subscription that was behind looks at what comes next.
     fn look_on(&mut self, step: Step) {
+        self.take_turn((step.queue, step.sub));
         let now_ms = self.now_ms;
         let Some(queue) = self.queues.values_mut().find(|queue| queue.id == step.queue) else { return };
         let Some(name) = queue.subs.iter().find(|(_, sub)| sub.id == step.sub).map(|(name, _)| name.clone())
@@ -188,6 +189,20 @@ impl Naive {
         let is_first = |next| (step.first..next).all(|between| queue.message(between).is_lost);
         if next.is_some_and(|next| next < step.first || !is_first(next)) {
             self.complain(format!("{step:?}, and {next:?} is the first that it has not looked at"));
+        }
+    }
+
+    /// No subscription has a second turn while another one waits for its own.
+    fn take_turn(&mut self, of: (u64, u32)) {
+        let before = std::mem::take(&mut self.passed_over);
+        let subs = self.queues.values().flat_map(|queue| queue.subs.values().map(|sub| (queue.id, sub)));
+        let behind = subs.filter(|(_, sub)| sub.is_behind()).map(|(queue, sub)| (queue, sub.id));
+        for waiting in behind.filter(|id| *id != of).collect::<Vec<_>>() {
+            let first = before.get(&waiting).copied();
+            if first == Some(of) {
+                self.complain(format!("{of:?} examines messages again, and {waiting:?} has had no turn"));
+            }
+            self.passed_over.insert(waiting, first.unwrap_or(of));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Sub};
-use crate::tables::{Key, LaneId, QueueId, SubId, key};
+use crate::tables::{LaneId, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
@@ -185,22 +185,32 @@ pub(crate) fn make_ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Run) -> R
     Ok(())
 }
 
-/// Subscriptions that are behind go on looking, as far as there is room; at least one does.
+/// Subscriptions that are behind go on looking, as far as there is room; at least one does. They take turns,
+/// or one with a long backlog would stop the deliveries of all after it.
 pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let all = key::all_looking();
+    let (all, turn) = (key::all_looking(), key::looking_turn());
+    let mut next = None;
+    if let Some(from) = tx.rows.get(&turn)? {
+        tx.rows.delete(&turn)?;
+        next = tx.rows.first(&from, &all.end())?;
+    }
     let mut one_has = false;
     while !one_has || !tx.is_full() {
-        let Some((row, _)) = tx.rows.first(&all, &all.end())? else { return Ok(()) };
-        let id = key::Fields::of(&row).sub()?;
-        if tx.find_sub(id)?.is_none() {
-            tx.rows.delete(&Key::read(&row)?)?;
-            continue;
+        if next.is_none() {
+            next = tx.rows.first(&all, &all.end())?;
         }
-        let (from, to) = catch_up(tx, id)?;
-        tx.did(Kind::Seen, id, from, to);
-        one_has = true;
+        let Some((row, _)) = next else { return Ok(()) };
+        let id = key::Fields::of(&row).sub()?;
+        if tx.find_sub(id)?.is_some() {
+            let (from, to) = catch_up(tx, id)?;
+            tx.did(Kind::Seen, id, from, to);
+            one_has = true;
+        } else {
+            tx.rows.delete(&key::looking(id))?;
+        }
+        next = tx.rows.first(&key::looking(id).end(), &all.end())?;
     }
-    Ok(())
+    next.map_or(Ok(()), |(row, _)| tx.rows.insert(&turn, row))
 }
 
 /// Looks at what a subscription has not seen, as far as there is room. Returns from where to where that was.

@@ -323,6 +323,11 @@ pub(crate) fn looking(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(0).sub(id)
 }
 
+/// Which [`looking`] the next tick begins with.
+pub(crate) fn looking_turn() -> Key {
+    Key::table(Table::Meta).u8(7)
+}
+
 /// Every [`looking`].
 pub(crate) fn all_looking() -> Key {
     Key::table(Table::Garbage).u8(0)

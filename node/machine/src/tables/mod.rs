@@ -29,7 +29,8 @@ pub enum Table {
     /// Single rows. Key: 1 = replicated time (u64, ms); 2 = counters for ids (`row::Ids`); 3 = the digest
     /// (u128); 4 = the active version (u32), absent while it is the first; 5 = how many users there are
     /// (`row::Access`), absent while there are none; 6 = how many namespaces there are besides `default`
-    /// (`row::Namespaces`), absent while there never was one.
+    /// (`row::Namespaces`), absent while there never was one; 7 = the key of the subscription that examines
+    /// messages in the next tick, absent if that is the first one that is behind.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,

@@ -437,3 +437,34 @@ fn a_purge_is_refused_while_more_is_held_than_can_go_along() {
     let held = read::held(&world.store, 1).expect("it is attached");
     assert_eq!(held.leases.iter().map(|lease| u64::from(lease.count)).sum::<u64>(), PURGE_HELD_MAX);
 }
+
+#[test]
+fn subscriptions_that_are_behind_take_turns() {
+    let mut world = new_world(Settings::default(), QueueSettings::default());
+    for from in (0..20_000).step_by(1000) {
+        world.one(publish(messages(from, 1000, 20_000))).expect("it is published");
+    }
+    let names = ["first", "second", "third"];
+    for name in names {
+        let start = Start { kind: StartKind::Earliest.into(), at: 0 };
+        let create = CreateSub {
+            queue: queue(),
+            name: name.into(),
+            settings: keyed(1),
+            start,
+            ..CreateSub::default()
+        };
+        world.one(Verb::CreateSub(create)).expect("the name is free");
+    }
+    let unseen = |world: &World| {
+        names.map(|name| read::stat(&world.store, "", "jobs", name).expect("it is there").unseen)
+    };
+    for _round in 0..3 {
+        let before = unseen(&world);
+        for _ in names {
+            world.one(Verb::Tick(Tick {})).expect("a tick is carried out");
+        }
+        let after = unseen(&world);
+        assert!(before.iter().zip(&after).all(|(before, after)| after < before), "{before:?} to {after:?}");
+    }
+}

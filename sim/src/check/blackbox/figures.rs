@@ -39,8 +39,8 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
         let of_states = stat.ready + stat.leased + stat.delayed + stat.retrying + stat.parked;
         let wrong = if !stored.contains(&stat.last_position) {
             format!("last position {}, not within {stored:?}", stat.last_position)
-        } else if !length.contains(&stat.length) {
-            format!("length {}, not within {length:?}", stat.length)
+        } else if !length.contains(&(stat.length + stat.unseen)) {
+            format!("length {} and {} unseen, not within {length:?}", stat.length, stat.unseen)
         } else if stat.length != of_states {
             format!("length {}, and the states add up to {of_states}", stat.length)
         } else if stat.delayed > 0 {
@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn what_can_be_is_accepted() {
         let parked = QueueStat { ready: 1, parked: 1, ..stat(2, 2, 3) };
-        for good in [stat(2, 2, 3), stat(3, 2, 4), parked] {
+        let behind = QueueStat { unseen: 2, ..stat(0, 0, 3) };
+        for good in [stat(2, 2, 3), stat(3, 2, 4), parked, behind] {
             let mut story = story();
             story.stat(good);
             assert_eq!(story.found(check), Vec::<String>::new());
@@ -106,6 +107,7 @@ mod tests {
             stat(4, 1, 4),
             stat(2, 0, 3),
             stat(3, 3, 4),
+            QueueStat { unseen: 2, ..stat(2, 2, 3) },
             uneven,
             delayed,
         ];

@@ -94,7 +94,8 @@ fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Optio
         if bodies.contains_key(&sent.body) || queue.was_deleted() {
             continue;
         }
-        let empty = queue.stats.iter().find(|(op, stat)| stat.length == 0 && op.invoked > first.event);
+        let empty =
+            queue.stats.iter().find(|(op, stat)| stat.length + stat.unseen == 0 && op.invoked > first.event);
         if let Some((op, _)) = empty {
             let (name, body) = (&sent.queue, sent.body);
             return Some(format!("{name} was empty at #{} and body {body} had not come", op.id.0));

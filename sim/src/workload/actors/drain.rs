@@ -50,7 +50,7 @@ async fn empty(cx: &Cx, queue: &str) {
                 }
             }
             Err(Without::Nothing) => match stat::call(cx, queue).await {
-                Ok(stat) if stat.length == 0 => break,
+                Ok(stat) if stat.length + stat.unseen == 0 => break,
                 // Too many consumers in a row died with them in hand, and nobody else takes them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
@@ -74,7 +74,7 @@ async fn redrive(cx: &Cx, queue: &str) {
 
 async fn all_empty(cx: &Cx, queues: &[String]) -> bool {
     for queue in queues {
-        if !stat::call(cx, queue).await.is_ok_and(|stat| stat.length == 0) {
+        if !stat::call(cx, queue).await.is_ok_and(|stat| stat.length + stat.unseen == 0) {
             return false;
         }
     }
