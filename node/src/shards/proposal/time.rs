@@ -15,8 +15,8 @@
 //!   One of its electors may be far behind, so it looks again when it first hears another voter.
 //! * **A leader stamps something** every [`STAMP_AGE_MS_MAX`] at the latest, so that the last stamp says what
 //!   time it is to whoever comes next, also where nothing happens.
-//! * **A read shows no step that is not stamped**, since the next leader may not take that step. It waits for
-//!   the stamp, and counts [`UNSTAMPED_MS_MAX`] beyond the last one at most.
+//! * **A read counts [`UNSTAMPED_MS_MAX`] beyond the last stamp at most**, since the next leader may not take
+//!   the same step. After a longer step it waits for the stamp.
 //!
 //! What follows from it:
 //!
@@ -135,11 +135,10 @@ impl LeaderTime {
         self.seen().stamp_ms
     }
 
-    /// Returns when the last stamp is recent, or after [`STAMP_PATIENCE`]: a cluster that cannot write is
-    /// still read.
+    /// Returns when the last stamp is recent, or when the next one is overdue.
     pub async fn stamped(&self) {
-        let until = Instant::now() + STAMP_PATIENCE;
-        while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX && Instant::now() < until
+        while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX
+            && self.reckoning.lock().awaits_stamp(self.elapsed())
         {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
@@ -188,6 +187,8 @@ struct Reckoning {
     /// Whether a stamp was applied of a term that was under way: this process knows what time it is.
     knows: bool,
     leading: Option<Leading>,
+    /// Since when reads wait for the next stamp.
+    awaited_at: Option<Duration>,
 }
 
 /// A leader's time.
@@ -208,6 +209,7 @@ impl Reckoning {
             self.least_at = at;
             self.stamp_ms = seen.stamp_ms;
             self.seen_at = at;
+            self.awaited_at = None;
         }
         if seen.term > self.term {
             self.term = seen.term;
@@ -257,6 +259,11 @@ impl Reckoning {
     fn at_least_us(&self, at: Duration) -> u64 {
         let passed = micros(at.saturating_sub(self.least_at));
         self.least_us.saturating_add(passed - passed / SLEW)
+    }
+
+    /// All reads share one [`STAMP_PATIENCE`]: after it, a cluster that cannot write is read without delay.
+    fn awaits_stamp(&mut self, at: Duration) -> bool {
+        at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_PATIENCE
     }
 
     fn led_term(&self) -> Option<u64> {
@@ -459,6 +466,14 @@ mod tests {
         // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
         reckoning.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));
         assert_eq!(reckoning.now_ms(Some(2), THEN, s(15)), THEN + 4500);
+    }
+
+    #[test]
+    fn reads_wait_only_once_for_a_stamp_that_does_not_come() {
+        let mut reckoning = follower();
+        assert_eq!([40, 41, 42, 90].map(|at| reckoning.awaits_stamp(s(at))), [true, true, false, false]);
+        reckoning.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));
+        assert!(reckoning.awaits_stamp(s(200)), "the next one is waited for again");
     }
 
     #[test]
