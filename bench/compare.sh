@@ -120,7 +120,8 @@ clean() {
 record() {
     local broker=$1 row=$2 run=$3 source=$4 line
     shift 4
-    line=$(timeout --foreground -k 5 $((limit + 20)) "$@" 2>"$scratch/said" </dev/null | tail -n 1)
+    # A backtrace would push the reason of a failure out of the last lines.
+    line=$(RUST_BACKTRACE=0 timeout --foreground -k 5 $((limit + 20)) "$@" 2>"$scratch/said" </dev/null | tail -n 1)
     jq -e . >/dev/null 2>&1 <<<"${line:-x}" || line=$(jq -cn --arg said "$(tail -n 3 "$scratch/said")" '{failed: $said}')
     jq -c --arg broker "$broker" --arg row "$row" --argjson run "$run" --arg source "$source" \
         '. + {broker: $broker, row: $row, run: $run, source: $source}' <<<"$line" >>"$results"

@@ -65,11 +65,11 @@ start() {
 stop() {
     local dir=$scratch/$1 file pid
     for file in "$dir"/*.pid; do
-        [[ -f $file ]] && kill -TERM "$(<"$file")" 2>/dev/null && kill -CONT "$(<"$file")" 2>/dev/null
+        # RabbitMQ removes its own file when it ends.
+        pid=$(cat "$file" 2>/dev/null) && kill -TERM "$pid" 2>/dev/null && kill -CONT "$pid" 2>/dev/null
     done
     for file in "$dir"/*.pid; do
-        [[ -f $file ]] || continue
-        pid=$(<"$file")
+        pid=$(cat "$file" 2>/dev/null) || continue
         wait_for 15 gone "$pid" || kill -KILL "$pid" 2>/dev/null
         rm -f "$file"
     done
@@ -173,6 +173,10 @@ END
 }
 
 rabbitmq_serves() (
+    # A node counts as running before it listens.
+    for i in 0 1 2; do
+        port_is_open $((rabbitmq_port + i)) || exit 1
+    done
     rabbitmq_environment
     status=$("$(rabbitmq_sbin)/rabbitmqctl" -q -n rb1@localhost cluster_status --formatter json) || exit 1
     jq -e '.running_nodes | length == 3' <<<"$status"
