@@ -31,6 +31,10 @@ pub fn check(store: &impl Read) -> Result<(), String> {
             subs::check(store, &mut view, SubId { queue: id, sub })?;
         }
     }
+    for (key, _) in scan(store, &key::all_looking())? {
+        let id = Fields::of(&key).sub().map_err(failed)?;
+        ensure(view.subs.contains_key(&id), || format!("{id:?} was deleted and still looks"))?;
+    }
     routes::check(store, &view)?;
     former::check(store, &view)?;
     sessions::check(store, &view)?;

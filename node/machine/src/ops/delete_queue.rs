@@ -22,10 +22,13 @@ pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) 
     let (held, mut seats) = (subs.len() as u64, Vec::new());
     for sub in subs {
         let sub = SubId { queue: id, sub };
-        let Sub { next_token: of_sub, seat, consumers, .. } = *tx.sub(sub)?;
+        let Sub { next_token: of_sub, seat, consumers, unseen_from, .. } = *tx.sub(sub)?;
         next_token = next_token.max(of_sub);
         if consumers > 0 {
             seats.push(SubId { sub: seat, ..sub });
+        }
+        if unseen_from != 0 {
+            tx.rows.delete(&key::looking(sub))?;
         }
         *tx.find_sub(sub)? = None;
         tx.forget_lanes(sub);

@@ -201,13 +201,9 @@ pub(crate) fn go_on<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         }
         let Some((row, _)) = next else { return Ok(()) };
         let id = key::Fields::of(&row).sub()?;
-        if tx.find_sub(id)?.is_some() {
-            let (from, to) = catch_up(tx, id)?;
-            tx.did(Kind::Seen, id, from, to);
-            one_has = true;
-        } else {
-            tx.rows.delete(&key::looking(id))?;
-        }
+        let (from, to) = catch_up(tx, id)?;
+        tx.did(Kind::Seen, id, from, to);
+        one_has = true;
         next = tx.rows.first(&key::looking(id).end(), &all.end())?;
     }
     next.map_or(Ok(()), |(row, _)| tx.rows.insert(&turn, row))

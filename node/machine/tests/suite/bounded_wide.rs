@@ -438,13 +438,12 @@ fn a_purge_is_refused_while_more_is_held_than_can_go_along() {
     assert_eq!(held.leases.iter().map(|lease| u64::from(lease.count)).sum::<u64>(), PURGE_HELD_MAX);
 }
 
-#[test]
-fn subscriptions_that_are_behind_take_turns() {
+/// A queue with subscriptions that need many ticks to examine its messages.
+fn behind(names: [&str; 3]) -> World {
     let mut world = new_world(Settings::default(), QueueSettings::default());
     for from in (0..20_000).step_by(1000) {
         world.one(publish(messages(from, 1000, 20_000))).expect("it is published");
     }
-    let names = ["first", "second", "third"];
     for name in names {
         let start = Start { kind: StartKind::Earliest.into(), at: 0 };
         let create = CreateSub {
@@ -456,6 +455,21 @@ fn subscriptions_that_are_behind_take_turns() {
         };
         world.one(Verb::CreateSub(create)).expect("the name is free");
     }
+    world
+}
+
+/// Their rows would add up over many deleted queues, and one tick would meet them all.
+#[test]
+fn a_deleted_queue_leaves_no_subscription_that_is_behind() {
+    let mut world = behind(["first", "second", "third"]);
+    world.one(Verb::DeleteQueue(DeleteQueue { name: queue(), ..DeleteQueue::default() })).expect("it exists");
+    quorate_machine::check::check(&world.store).expect("the state is sound");
+}
+
+#[test]
+fn subscriptions_that_are_behind_take_turns() {
+    let names = ["first", "second", "third"];
+    let mut world = behind(names);
     let unseen = |world: &World| {
         names.map(|name| read::stat(&world.store, "", "jobs", name).expect("it is there").unseen)
     };
