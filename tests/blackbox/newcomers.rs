@@ -209,3 +209,14 @@ fn who_is_frozen_keeps_nothing() {
     assert_eq!(cluster.stat("q", "length"), 0);
     frozen.kill();
 }
+
+#[test]
+fn a_node_that_waits_for_the_first_members_names_each_of_them_once() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    let said = |cluster: &Cluster, what: &str| cluster.nodes()[0].log_tail().matches(what).count();
+    cluster.node(0).start();
+    until("the wait for n2", s(20), || (said(&cluster, "waiting for n2 at ") > 0).then_some(()));
+    cluster.node(1).start();
+    until("the answer of n2", s(20), || (said(&cluster, " answers") > 0).then_some(()));
+    assert_eq!(said(&cluster, "waiting for n3 at "), 1, "it was asked as often as n2");
+}

@@ -28,6 +28,9 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// A node of the list, by its name, and what it says of itself.
 type Answer = (String, wire::HelloResponse);
 
+/// Why each node of the list gave no answer, as it was last logged: a node that waits says it once.
+type Told = BTreeMap<String, String>;
+
 /// A node that has no cluster yet, and the list it was started with.
 pub struct Formation {
     /// This node's name.
@@ -111,8 +114,9 @@ impl Formation {
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
     ) -> Result<Founding, FormationError> {
         let first = self.position()? == 0;
+        let mut told = Told::new();
         loop {
-            let answers = self.ask_all().await;
+            let answers = self.ask_all(&mut told).await;
             if planted(Bug::AmnesiaAccepted) {
                 for (_, answer) in answers.iter().flatten() {
                     if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
@@ -135,8 +139,9 @@ impl Formation {
     /// Tells every other node who it is, until all of them have it on disk. Returns the members.
     pub async fn adopt_all(&self, me: &Me, client_addr: &str) -> Result<BTreeMap<u64, Peer>, FormationError> {
         self.position()?;
+        let mut told = Told::new();
         loop {
-            let answers = self.ask_all().await;
+            let answers = self.ask_all(&mut told).await;
             let mut members = BTreeMap::new();
             for (index, answer) in answers.iter().enumerate() {
                 let id = index as u64 + 1;
@@ -185,29 +190,37 @@ impl Formation {
     }
 
     /// Every node's own account, in the order of the list; this node's is made up, silent ones are `None`.
-    async fn ask_all(&self) -> Vec<Option<Answer>> {
-        let asked = self.bootstrap.iter().map(|(name, addr)| async move {
-            if *name == self.name {
-                return Some((
-                    name.clone(),
-                    wire::HelloResponse { name: name.clone(), ..Default::default() },
-                ));
+    async fn ask_all(&self, told: &mut Told) -> Vec<Option<Answer>> {
+        let asked = self.bootstrap.iter().map(|(name, addr)| self.ask(name, addr));
+        let mut answers = Vec::new();
+        for ((name, addr), answer) in self.bootstrap.iter().zip(futures::future::join_all(asked).await) {
+            match &answer {
+                Ok(_) if told.remove(name).is_some() => tracing::info!("{name} at {addr} answers"),
+                Err(why) if told.get(name) != Some(why) => {
+                    tracing::info!("waiting for {name} at {addr}: {why}");
+                    told.insert(name.clone(), why.clone());
+                }
+                _ => {}
             }
-            let request = wire::HelloRequest {
-                name: self.name.clone(),
-                incarnation: Bytes::copy_from_slice(&self.incarnation),
-                ..Default::default()
-            };
-            let mut client = peers::client(&self.transport, addr);
-            let answer =
-                tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await.ok()?.ok()?.into_inner();
-            if answer.name != *name {
-                tracing::warn!("at {addr} answers {:?}, not {name:?}: check --bootstrap", answer.name);
-                return None;
-            }
-            Some((name.clone(), answer))
-        });
-        futures::future::join_all(asked).await
+            answers.push(answer.ok().map(|hello| (name.clone(), hello)));
+        }
+        answers
+    }
+
+    async fn ask(&self, name: &str, addr: &str) -> Result<wire::HelloResponse, String> {
+        if name == self.name {
+            return Ok(wire::HelloResponse { name: name.to_owned(), ..Default::default() });
+        }
+        let request = wire::HelloRequest {
+            name: self.name.clone(),
+            incarnation: Bytes::copy_from_slice(&self.incarnation),
+            ..Default::default()
+        };
+        let answer = peers::greet(&self.transport, addr, request).await?;
+        if answer.name != name {
+            return Err(format!("{:?} answers there; check --bootstrap", answer.name));
+        }
+        Ok(answer)
     }
 }
 

@@ -148,10 +148,7 @@ pub struct Account {
 /// # Errors
 /// Why there was no answer.
 pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<Account, String> {
-    let mut client = client(transport, addr);
-    let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(0))).await;
-    let answer = answer.map_err(|_| "no answer within 1 s".to_owned())?;
-    let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+    let answer = greet(transport, addr, me.hello(0)).await?;
     let is_ours = answer.cluster_id == me.cluster_id[..];
     let removed = answer.removed && is_ours;
     let versions = versions_from_wire(answer.versions).map_err(|why| why.to_string())?;
@@ -160,6 +157,18 @@ pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<
     let tail = answer.tails.into_iter().find_map(|tail| tail.last).map_or((0, 0), |id| (id.term, id.index));
     let (node_id, name, incarnation) = (answer.node_id, answer.name, answer.incarnation);
     Ok(Account { node_id, name, incarnation, versions, removed, place, members, tail })
+}
+
+/// The answer to a greeting on a new connection, or why there was none.
+pub(crate) async fn greet(
+    transport: &Arc<dyn Transport>,
+    addr: &str,
+    request: wire::HelloRequest,
+) -> Result<wire::HelloResponse, String> {
+    let mut client = client(transport, addr);
+    let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await;
+    let answer = answer.map_err(|_| "no answer within 1 s".to_owned())?;
+    Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
 }
 
 /// Why a peer is not spoken to.

@@ -3,7 +3,7 @@
 
 use super::Site;
 use crate::disk::Loss;
-use crate::faults::Work;
+use crate::faults::{Work, has_formed};
 use crate::plan::Whom;
 
 /// See the module.
@@ -22,7 +22,8 @@ impl Move {
 
 impl Work for Move {
     fn begin(&mut self, site: &mut Site<'_>) -> String {
-        self.nodes = match self.whom {
+        // New nodes know each other only by the list, so all of them have to start with the new one.
+        self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
             Some(whom) => vec![site.find(whom)],
             None => (0..site.world.nodes.len()).collect(),
         };
