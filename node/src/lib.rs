@@ -1,4 +1,4 @@
-//! The Quorate server. `client/cli` has the command that starts it.
+//! The Quorate server. `node/cli` has the command that starts it.
 //!
 //! ```text
 //! client ──▶ edge/ ──▶ service/ ──▶ shards/proposal/ ──▶ quorate-raft ──▶ quorate-storage: log (LMDB, fsync)

@@ -14,7 +14,7 @@ const COMMENT_COLUMNS_MAX: usize = 110;
 
 /// The root of the workspace.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is client/cli").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is node/cli").to_owned()
 }
 
 /// A source file: where it is, from the root, and its lines.
@@ -49,7 +49,7 @@ impl Source {
 pub fn sources() -> Vec<Source> {
     let root = root();
     let mut found = Vec::new();
-    for member in ["proto", "node", "client", "bench/load", "sim", "tests"] {
+    for member in ["proto", "node", "client", "sim", "tests"] {
         collect(&root, &root.join(member), &mut found);
     }
     assert!(found.len() > 100, "the sources are found: {}", found.len());
@@ -137,7 +137,7 @@ fn the_machine_reaches_nothing_that_is_not_deterministic() {
 #[test]
 fn nondeterminism_enters_at_one_place_each() {
     assert_none(
-        &uses(&["SystemTime::now", "Utc::now"], &["node/src/clock.rs", "client/cli/src/clock.rs"]),
+        &uses(&["SystemTime::now", "Utc::now"], &["node/src/clock.rs", "node/cli/src/clock.rs"]),
         "take the injected Clock; only node/src/clock.rs reads the system's, and the command line, which no simulation runs",
     );
     assert_none(
@@ -146,7 +146,7 @@ fn nondeterminism_enters_at_one_place_each() {
     );
     // A simulation has the one thread of `on_a_fresh_thread`; a bench, which no simulation runs, the one that
     // keeps its pace.
-    let starting = ["node/storage/src/disk.rs", "sim/src/interpose/mod.rs", "bench/load/src/alarm.rs"];
+    let starting = ["node/storage/src/disk.rs", "sim/src/interpose/mod.rs", "client/load/src/alarm.rs"];
     assert_none(
         &uses(&["thread::spawn", "thread::scope", "thread::Builder", "spawn_blocking"], &starting),
         "take the injected DiskRunner; only node/storage/src/disk.rs starts threads",
@@ -177,7 +177,7 @@ fn nondeterminism_enters_at_one_place_each() {
 /// Every `buggify("…")` of the product: where it stands and its name.
 fn sites() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/points/")) {
+    for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("proto/points/")) {
         for part in source.product().split("buggify(\"").skip(1) {
             found.push((source.path.clone(), part.split('"').next().unwrap_or_default().to_owned()));
         }
@@ -211,11 +211,11 @@ fn sites_are_named_after_their_place_and_once() {
 
 #[test]
 fn every_bug_is_planted_and_only_the_simulator_can_ask_for_one() {
-    let text = fs::read_to_string(root().join("sim/points/src/bug.rs")).expect("the list of bugs");
+    let text = fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
     let listed =
         text.lines().filter_map(|line| line.trim().split_once(" = \"").map(|(name, _)| name.to_owned()));
     let product: Vec<Source> =
-        sources().into_iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/points/")).collect();
+        sources().into_iter().filter(|s| !s.is_test() && !s.path.starts_with("proto/points/")).collect();
     let unused: Vec<String> = listed
         .filter(|name| {
             let point = format!("planted(Bug::{name})");
@@ -225,7 +225,7 @@ fn every_bug_is_planted_and_only_the_simulator_can_ask_for_one() {
     assert_none(&unused, "plant the bug somewhere, or take it off the list");
     let asking: Vec<String> = members()
         .into_iter()
-        .filter(|member| member != "sim/points")
+        .filter(|member| member != "proto/points")
         .filter(|member| {
             let text = fs::read_to_string(root().join(member).join("Cargo.toml")).expect("a Cargo.toml");
             text.contains("\"simulation\"") || text.contains("quorate-simpoint/")

@@ -69,7 +69,7 @@ fn lines(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_rust_of_the_pages_is_that_of_the_examples() {
-    let of_testing = "client/testing/tests/reservation.rs";
+    let of_testing = "node/testing/tests/reservation.rs";
     let source = fs::read_to_string(root().join(of_testing)).expect(of_testing);
     let mut examples = all();
     examples.push(Example { name: of_testing.into(), source });

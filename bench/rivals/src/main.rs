@@ -1,4 +1,4 @@
-//! One load (`bench/load`) for Quorate, RabbitMQ and NATS: the same code measures all three.
+//! One load (`client/load`) for Quorate, RabbitMQ and NATS: the same code measures all three.
 //! `bench/compare.sh` drives it.
 
 mod arguments;

@@ -172,7 +172,7 @@ fn the_digest_of_an_image_has_priority() {
 
 /// The settings of the program, as its source lists them.
 fn known() -> Vec<String> {
-    let source = root().join("client/cli/src/server/settings.rs");
+    let source = root().join("node/cli/src/server/settings.rs");
     let source = fs::read_to_string(source).expect("the settings of the program");
     let (_, list) = source.split_once("const KEYS:").expect("the list of settings");
     let (list, _) = list.split_once("];").expect("its end");

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 /// They belong to the command, which is a program and no library.
-#[path = "../../../../client/cli/src/server/settings.rs"]
+#[path = "../../../../node/cli/src/server/settings.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod settings;
-#[path = "../../../../client/cli/src/units.rs"]
+#[path = "../../../../node/cli/src/units.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod units;
 
