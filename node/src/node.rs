@@ -31,7 +31,7 @@ use crate::service::access::jwt::Jwt;
 use crate::service::access::passwords::Passwords;
 use crate::service::admission::Admission;
 use crate::service::metrics::Gathered;
-use crate::service::{Pace, Service};
+use crate::service::{RateLimiter, Service};
 use crate::shards::Shard;
 use crate::shards::delivery::{self, Hub};
 use crate::shards::proposal::{LeaderTime, Proposer};
@@ -103,7 +103,7 @@ impl Node {
             bootstrap: config.bootstrap.clone(),
             transport: parts.transport.clone(),
         };
-        let identity = identify(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
+        let identity = authenticate(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
         let me = as_member(identity, &parts, &started.place);
         started.peer_api.set_identity(me.clone());
         let (log, shard, mut tasks) = match start_shard(&config, &parts, &dir, &me, &started, members).await {
@@ -177,8 +177,8 @@ impl Node {
         self.draining.cancel();
         self.stop.cancel();
         // Nobody makes room for a node that stops.
-        self.log.lose_patience();
-        self.shard.state().lose_patience();
+        self.log.stop_waiting_for_space();
+        self.shard.state().stop_waiting_for_space();
         for task in self.servers.into_iter().chain(self.tasks) {
             if let Err(e) = task.await {
                 tracing::error!("a task had failed: {e}");
@@ -218,7 +218,7 @@ fn say_when_up_to_date(
     async move {
         if stop.run_until_cancelled(cluster::caught_up(&me, &replica, &transport)).await.is_some() {
             pod::note(&dir, pod.as_deref());
-            service.is_up_to_date();
+            service.mark_caught_up();
         }
     }
 }
@@ -253,7 +253,7 @@ async fn listen_and_serve(
         parts.transport.clone(),
         admission,
         proofs,
-        Pace::new(config.user_limits),
+        RateLimiter::new(config.user_limits),
         Gathered::new(config.metrics_subscriptions_max),
         parts.traces.clone(),
         draining.clone(),
@@ -310,7 +310,7 @@ fn as_member(identity: Identity, parts: &Components, place: &Place) -> Me {
 }
 
 /// Who this node is: from its directory, or from the cluster that forms.
-async fn identify(
+async fn authenticate(
     config: &Config,
     parts: &Components,
     dir: &DataDir,

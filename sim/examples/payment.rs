@@ -29,7 +29,7 @@ quorate_sim::interpose!();
 
 const QUEUE: &str = "orders";
 const ORDERS: u64 = 40;
-const PATIENCE: Duration = Duration::from_millis(300);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Serialize, Deserialize)]
 struct Order {
@@ -65,7 +65,7 @@ fn workflow(seed: u64, broken: bool) -> Result<(), Failure> {
 }
 
 async fn shop(context: Context, broken: bool) -> Result<(), Error> {
-    let client = context.client(PATIENCE)?;
+    let client = context.client(WAIT_TIMEOUT)?;
     patiently(|| async { client.queues().create(QUEUE, QueueSettings::default()).await }).await;
     let mut next = 0;
     while next < ORDERS {

@@ -361,7 +361,7 @@ impl Run {
             by_check: checks.judged.by_check,
             held: checks.held,
             rows_most: checks.rows_most,
-            calls: sum(work.calls.iter().map(|((verb, _), n)| (*verb, *n))),
+            calls: sum(work.calls.iter().map(|((op, _), n)| (*op, *n))),
             answers: sum(work.calls.iter().map(|((_, sort), n)| (*sort, *n))),
             faults: sum(self.faults.stats()),
             odd: self.points.fired(),

@@ -53,7 +53,7 @@ fn unanswered(dir: &std::path::Path) -> Result<String, String> {
 fn astray(how: &[String], dir: &std::path::Path) -> Result<String, String> {
     let leads = how.contains(&"leader".to_owned());
     let unseen = how.contains(&"unseen".to_owned());
-    match quorate_sim::faults::astray::run(leads, unseen, dir) {
+    match quorate_sim::faults::divergence::run(leads, unseen, dir) {
         done if !unseen => done,
         Err(why) if why.contains("it is stopped") => Ok("nobody looked, and nobody was stopped".into()),
         done => Err(format!("somebody looked: {done:?}")),
@@ -62,9 +62,9 @@ fn astray(how: &[String], dir: &std::path::Path) -> Result<String, String> {
 
 /// Which disk is ill; and whether nothing is done about it.
 fn ill(how: &[String], dir: &std::path::Path) -> Result<String, String> {
-    let ill = how.first().and_then(|name| quorate_sim::faults::ill::Ill::named(name));
+    let ill = how.first().and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
     let unseen = how.contains(&"unseen".to_owned());
-    fails_if_unseen(quorate_sim::faults::ill::run(ill.ok_or("which disk?")?, unseen, dir), unseen)
+    fails_if_unseen(quorate_sim::faults::disk_faults::run(ill.ok_or("which disk?")?, unseen, dir), unseen)
 }
 
 /// What happens to the follower; and whether nothing is done about it.

@@ -291,7 +291,7 @@ fn only_the_translators_see_both_sides_of_the_wire() {
             &[
                 "node/storage/src/map.rs",
                 // One system call that takes no pointer, by the name that a simulation answers.
-                "node/storage/src/stretch.rs",
+                "node/storage/src/preallocate.rs",
                 // System calls, and the symbols that answer them in the system's place.
                 "sim/src/interpose/",
                 "sim/src/disk/mod.rs",

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_machine::command::{Batch, RaiseVersion, Tick, Verb};
+use quorate_machine::command::{Batch, Op, RaiseVersion, Tick};
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::peer_client::PeerClient;
 use quorate_raft::peers;
@@ -98,7 +98,7 @@ impl StandIn {
     }
 }
 
-fn batch(format_version: u32, verbs: Vec<Verb>) -> Vec<u8> {
+fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
     let commands = verbs.into_iter().map(Into::into).collect();
     Batch { format_version, time_ms: 1, commands }.encode().to_vec()
 }
@@ -112,7 +112,7 @@ fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
     let first_term = stand_in.term;
     let first = format!("the entry at index {}", stand_in.last.index + 1);
     let later: [(u32, Vec<u8>, &str); 3] = [
-        (1, batch(2, vec![Verb::Tick(Tick {})]), "it is of version 2, and this program reads version 1"),
+        (1, batch(2, vec![Op::Tick(Tick {})]), "it is of version 2, and this program reads version 1"),
         (9, Vec::new(), "a kind that this program does not know"),
         (2, b"\x7a\x01\x00".to_vec(), "fields that this program does not know"),
     ];
@@ -139,7 +139,7 @@ fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
 fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in.send(1, batch(1, vec![Verb::Tick(Tick {})])).expect("it is taken");
+    stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
     let unknown = [batch(1, Vec::new()), b"\x1a\x03\x9a\x06\x00".to_vec()].concat();
     let _ = stand_in.send(1, unknown); // it is stored, and may be applied before the answer
     let ended = cluster.node(follower).wait_end(s(30));
@@ -155,7 +155,7 @@ fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
 fn a_state_that_differs_at_the_end_of_a_quiet_log_ends_the_node() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    stand_in.send(1, batch(1, vec![Verb::Tick(Tick {})])).expect("it is taken");
+    stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
     let theirs = Some(wire::Checkpoint { index: stand_in.last.index, digest: Bytes::from_static(&[7; 16]) });
     let verdict = wire::AppendRequest {
         checkpoint: theirs.clone(),
@@ -187,7 +187,7 @@ fn a_version_that_is_not_read_is_the_end() {
 
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
-    let _ = stand_in.send(1, batch(1, vec![Verb::RaiseVersion(RaiseVersion { to: 7 })]));
+    let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: 7 })]));
     let ended = cluster.node(follower).wait_end(s(30));
     ended.fails(UNREADABLE, &["it raises the cluster to version 7, and this program reads version 1"]);
 }

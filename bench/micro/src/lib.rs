@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Attach, Batch, CreateQueue, OpenProducer, Order, Outcome, Publish, Settings, Settle, SettleRange, Verb,
+    Attach, Batch, CreateQueue, OpenProducer, Order, Outcome, Publish, Settings, Settle, SettleRange, Op,
 };
 use quorate_machine::message::Message;
 use quorate_machine::store::Store;
@@ -17,7 +17,7 @@ pub const CONSUMER: u64 = 1;
 pub const PRODUCERS: u64 = 16;
 
 /// One entry of these commands.
-pub fn entry(time_ms: u64, verbs: Vec<Verb>) -> Bytes {
+pub fn entry(time_ms: u64, verbs: Vec<Op>) -> Bytes {
     Batch::new(time_ms, verbs.into_iter().map(Into::into).collect()).encode()
 }
 
@@ -32,10 +32,10 @@ pub fn setup(consumes: bool) -> Bytes {
     let namespace = "default".to_owned();
     let settings = Settings { order: Order::None.into(), ..Settings::default() };
     let mut verbs = vec![
-        Verb::CreateQueue(CreateQueue { namespace: namespace.clone(), name: "q".into(), settings }),
+        Op::CreateQueue(CreateQueue { namespace: namespace.clone(), name: "q".into(), settings }),
     ];
     verbs.extend((1..=PRODUCERS).map(|producer| {
-        Verb::OpenProducer(OpenProducer {
+        Op::OpenProducer(OpenProducer {
             namespace: namespace.clone(),
             session: format!("p{producer}"),
             ttl_ms: 0,
@@ -44,7 +44,7 @@ pub fn setup(consumes: bool) -> Bytes {
         })
     }));
     if consumes {
-        verbs.push(Verb::Attach(Attach {
+        verbs.push(Op::Attach(Attach {
             namespace,
             queue: "q".into(),
             subscription: String::new(),
@@ -58,21 +58,21 @@ pub fn setup(consumes: bool) -> Bytes {
 }
 
 /// The `n`th publish of the first producer, of [`MESSAGES`] messages with bodies of so many bytes.
-pub fn publish(n: u64, body_bytes: usize) -> Verb {
+pub fn publish(n: u64, body_bytes: usize) -> Op {
     publish_by(1, n, MESSAGES, body_bytes)
 }
 
 /// The `n`th publish of every producer, each of so many messages: what a busy leader packs into an entry.
-pub fn publish_all(n: u64, messages: u32, body_bytes: usize) -> Vec<Verb> {
+pub fn publish_all(n: u64, messages: u32, body_bytes: usize) -> Vec<Op> {
     (1..=PRODUCERS).map(|producer| publish_by(producer, n, messages, body_bytes)).collect()
 }
 
-fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Verb {
+fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Op {
     let first_seq = n * u64::from(messages) + 1;
     let body = Bytes::from(vec![n as u8; body_bytes]);
     let message = Message { body, ..Message::default() }.encode_to_vec();
     let (lengths, messages) = Publish::pack(&vec![message; messages as usize]);
-    Verb::Publish(Publish {
+    Op::Publish(Publish {
         namespace: "default".into(),
         queue: "q".into(),
         producer,
@@ -85,12 +85,12 @@ fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Verb {
 }
 
 /// Acknowledges the messages of the `n`th publish.
-pub fn ack(n: u64) -> Verb {
+pub fn ack(n: u64) -> Op {
     let first = n * u64::from(MESSAGES) + 1;
     let outcome = Outcome::Ack.into();
     let range =
         SettleRange { first_position: first, count: MESSAGES, first_token: first, outcome, delay_ms: 0 };
-    Verb::Settle(Settle { consumer: CONSUMER, ranges: vec![range] })
+    Op::Settle(Settle { consumer: CONSUMER, ranges: vec![range] })
 }
 
 /// A store in memory after [`setup`].

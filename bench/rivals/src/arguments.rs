@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum};
 use quorate_load::{BYTES_MIN, Load};
 
 /// How long nothing may arrive before what is missing counts as lost.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Measures a cluster of three nodes and prints one line of JSON.
 #[derive(Parser)]
@@ -95,7 +95,7 @@ impl LoadArgs {
             waiting: Some(self.waiting),
             warmup: Duration::from_secs(self.warmup),
             measured: Duration::from_secs(self.seconds),
-            patience: PATIENCE,
+            patience: WAIT_TIMEOUT,
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::broker::Cluster;
 use crate::cost::Sample;
 
 /// How long a broker may take until its count of messages is what it confirmed: some count late.
-const COUNT_PATIENCE: Duration = Duration::from_secs(10);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is asked.
 const LOOK: Duration = Duration::from_millis(200);
 /// Between a backlog's making and its draining.
@@ -73,7 +73,7 @@ pub async fn stored<C: Cluster>(cluster: &C, node: usize, confirmed: u64) -> Res
     let began = Instant::now();
     loop {
         let stored = cluster.stored(node).await?;
-        if stored >= confirmed || began.elapsed() >= COUNT_PATIENCE {
+        if stored >= confirmed || began.elapsed() >= COUNT_TIMEOUT {
             return Ok(stored);
         }
         sleep(LOOK).await;

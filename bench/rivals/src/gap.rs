@@ -19,7 +19,7 @@ const AFTER: Duration = Duration::from_secs(3);
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// When a message without a confirmation is given up and the next one is sent. Those who hold a message until
 /// a new leader is there confirm it long before.
-const PATIENCE: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// After an error.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -80,7 +80,7 @@ impl<P: Producer> OneInFlight<P> {
             let payload = Payload { producer: 0, seq: self.sent, sent: self.began.elapsed() };
             self.sent += 1;
             let body = payload.encode(self.size);
-            match timeout(PATIENCE, async { self.producer.send(body).await?.await }).await {
+            match timeout(WAIT_TIMEOUT, async { self.producer.send(body).await?.await }).await {
                 Ok(Ok(())) => self.confirmed.push(Instant::now()),
                 Ok(Err(error)) => {
                     self.tally.failed("publishing", &error);
@@ -94,7 +94,7 @@ impl<P: Producer> OneInFlight<P> {
     /// Whether confirmations came for a while after the longest gap so far.
     fn goes_again(&self, killed: Instant) -> bool {
         let (Some(last), Some(end)) = (self.confirmed.last(), self.end_of_gap(killed)) else { return false };
-        end.elapsed() >= AFTER && last.elapsed() < PATIENCE
+        end.elapsed() >= AFTER && last.elapsed() < WAIT_TIMEOUT
     }
 
     /// The longest time between two confirmations of which the later came after the kill.

@@ -32,7 +32,7 @@ const COMMANDS_AT_ONCE: usize = 1024;
 /// The server's time is asked for no less often, however long a lease is.
 const ASK_MAX: Duration = Duration::from_secs(10);
 
-/// How old the reckoning of the server's time may grow: see [`super::reckoning`].
+/// How old the reckoning of the server's time may grow: see [`super::lease_clock`].
 fn ask_interval(attached: &v1::Attached) -> Duration {
     Duration::from_millis(attached.lease_ms).clamp(TICK, ASK_MAX)
 }

@@ -8,8 +8,8 @@ use quorate_simpoint::{Bug, Holding, planted};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
-use super::reckoning::{Due, Reckoning};
 use crate::error::Error;
 
 /// A delivery that has arrived and was not taken.
@@ -95,7 +95,7 @@ pub(super) struct State {
     /// one before it is over.
     pub(super) busy: BTreeSet<Bytes>,
     /// What the cluster's time was; known while a stream is there.
-    pub(super) reckoning: Option<Reckoning>,
+    pub(super) lease_clock: Option<LeaseClock>,
     /// Positions and tokens of what was dropped since its lease was over. The consumer gives them back.
     pub(super) dropped: Vec<(u64, u64)>,
     /// How many messages were dropped so, with what was behind them.

@@ -9,8 +9,8 @@ use quorate_terms::limits::{SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::lease_clock::Due;
 use super::outcome::{How, Outcome};
-use super::reckoning::Due;
 use super::shared::Shared;
 use crate::error::{Error, Reason};
 use crate::status::refusal;

@@ -14,8 +14,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::buffer::{Hold, Returned, State, Waiting};
+use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
-use super::reckoning::{Due, Reckoning};
 use crate::error::Error;
 
 /// Failures that are kept until somebody asks for them.
@@ -207,10 +207,10 @@ impl Shared {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         // Without a reckoning there is no stream, and nothing comes.
-        let Some(reckoning) = state.reckoning else { return };
+        let Some(lease_clock) = state.lease_clock else { return };
         let read = Instant::now();
         for delivery in deliveries {
-            let due = reckoning.due_in(now_ms, delivery.lease_left_ms, read);
+            let due = lease_clock.due_in(now_ms, delivery.lease_left_ms, read);
             if state.held.contains_key(&delivery.token) {
                 state.again.insert(delivery.token);
                 state.renewed(delivery.token, due);
@@ -229,18 +229,18 @@ impl Shared {
     /// The server said what time it was when it answered what had been asked at that moment.
     pub(super) fn synced(&self, asked: Instant, now_ms: u64) {
         let mut state = self.state.lock();
-        let new = Reckoning::new(asked, now_ms);
-        state.reckoning = Some(state.reckoning.filter(|old| old.is_better_than(&new)).unwrap_or(new));
+        let new = LeaseClock::new(asked, now_ms);
+        state.lease_clock = Some(state.lease_clock.filter(|old| old.is_better_than(&new)).unwrap_or(new));
     }
 
     /// The server's time, in milliseconds since 1970, as far as an answer told it.
     pub(super) fn now_ms(&self) -> Option<u64> {
-        self.state.lock().reckoning.map(|reckoning| reckoning.now_ms())
+        self.state.lock().lease_clock.map(|lease_clock| lease_clock.now_ms())
     }
 
     /// How long ago the last answer was asked for that told the server's time.
     pub(super) fn unsynced_for(&self) -> Duration {
-        self.state.lock().reckoning.map_or(Duration::ZERO, |reckoning| reckoning.age())
+        self.state.lock().lease_clock.map_or(Duration::ZERO, |lease_clock| lease_clock.age())
     }
 
     /// Who waits for a message looks again, if one may have become free by nothing but time.
@@ -319,7 +319,7 @@ impl Shared {
     pub(super) fn attached(&self, attached: &v1::Attached, asked: Instant) {
         let mut state = self.state.lock();
         state.forget_overdue();
-        state.reckoning = Some(Reckoning::new(asked, attached.now_ms));
+        state.lease_clock = Some(LeaseClock::new(asked, attached.now_ms));
         if !attached.resumed {
             state.lose(0..u64::MAX);
         }

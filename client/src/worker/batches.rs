@@ -15,9 +15,9 @@ use super::Worker;
 use super::handle::{Again, panicked};
 use super::handled::{Handled, is_nobodys_fault};
 use super::job::Job;
-use super::pace::Pace;
-use super::patience;
+use super::rate_limit::RateLimiter;
 use super::run::Run;
+use super::timeout;
 use crate::codec::Codec;
 use crate::consumer::{Delivery, Outcome};
 use crate::error::Error;
@@ -88,7 +88,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         if size as u64 > SETTLE_MESSAGES_MAX {
             return Err(Error::Config(format!("a batch has 1 to {SETTLE_MESSAGES_MAX} messages")));
         }
-        let (credit, pace) = (worker.credit()?, Pace::new(worker.rate)?);
+        let (credit, pace) = (worker.credit()?, RateLimiter::new(worker.rate)?);
         let Worker { core, consumer, grace, rules, .. } = worker;
         let consumer = consumer.credit(credit).attach().await?;
         let linger = linger.min(consumer.lease() / 4);
@@ -103,7 +103,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     async fn take_batches<H, F>(
         &mut self,
         stop: impl Future,
-        (size, linger, mut pace, grace): (usize, Duration, Pace, Duration),
+        (size, linger, mut pace, grace): (usize, Duration, RateLimiter, Duration),
         handler: &H,
     ) -> Result<(), Error>
     where
@@ -214,7 +214,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Err(panic) => resume_unwind(panic),
             }
         };
-        let work = AssertUnwindSafe(patience::within(self.rules.timeout, work)).catch_unwind();
+        let work = AssertUnwindSafe(timeout::within(self.rules.timeout, work)).catch_unwind();
         let kept = batch.iter().map(|delivery| Box::pin(delivery.while_held(pending::<()>())));
         let done = tokio::select! {
             biased;

@@ -4,10 +4,10 @@ mod batches;
 mod handle;
 mod handled;
 mod job;
-mod pace;
-mod patience;
+mod rate_limit;
 mod rules;
 mod run;
+mod timeout;
 
 use std::future::Future;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::error::Error;
 pub use batches::Batches;
 pub use handled::Handled;
 pub use job::Job;
-use pace::Pace;
+use rate_limit::RateLimiter;
 use rules::Rules;
 pub use rules::{OnConflict, OnUndecodable};
 use run::Run;
@@ -224,7 +224,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (credit, pace) = (self.credit()?, Pace::new(self.rate)?);
+        let (credit, pace) = (self.credit()?, RateLimiter::new(self.rate)?);
         let Self { core, consumer, concurrency, grace, rules, .. } = self;
         let consumer = consumer.credit(credit).attach().await?;
         let mut run = Run::new(core, consumer, rules);

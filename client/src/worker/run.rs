@@ -14,9 +14,9 @@ use tracing::Instrument as _;
 use super::handle::{Again, Handling};
 use super::handled::Handled;
 use super::job::Job;
-use super::pace::Pace;
-use super::patience;
+use super::rate_limit::RateLimiter;
 use super::rules::{OnUndecodable, Rules};
+use super::timeout;
 use crate::codec::Codec;
 use crate::consumer::{Consumer, Delivery, FailedSettle, Lanes, Outcome, ReceiveError, Undecodable};
 use crate::core::Core;
@@ -30,7 +30,7 @@ const RENEWAL_MIN: Duration = Duration::from_millis(10);
 
 /// The next message, when another handler may begin.
 async fn paced<T, C: Codec<T>>(
-    pace: &Pace,
+    pace: &RateLimiter,
     consumer: &mut Consumer<T, C>,
 ) -> Option<Result<Delivery<T>, ReceiveError>> {
     pace.wait().await;
@@ -88,7 +88,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     pub(super) async fn take<H, F>(
         &mut self,
         stop: impl Future,
-        (concurrency, mut pace): (usize, Pace),
+        (concurrency, mut pace): (usize, RateLimiter),
         handler: &H,
     ) -> Result<(), Error>
     where
@@ -196,7 +196,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         });
         let (lanes, core, rules) = (self.running.lanes.clone(), self.core.clone(), self.rules);
         let handling = Handling { message, lanes, core, on_conflict: rules.on_conflict };
-        let work = patience::within(rules.timeout, work);
+        let work = timeout::within(rules.timeout, work);
         handling.run(work).instrument(span)
     }
 

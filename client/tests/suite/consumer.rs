@@ -5,7 +5,7 @@ use quorate_client::{Consumer, Delivery, Error, Outcome, Raw};
 
 use crate::fake::Fake;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A queue of `count` messages, all leased to whoever attaches.
 async fn leased(count: u64) -> Fake {
@@ -20,13 +20,13 @@ async fn leased(count: u64) -> Fake {
 }
 
 async fn attached(fake: &Fake) -> Consumer<Bytes, Raw> {
-    fake.client(PATIENCE).raw_queue("q").consumer().attach().await.unwrap()
+    fake.client(WAIT_TIMEOUT).raw_queue("q").consumer().attach().await.unwrap()
 }
 
 async fn take(consumer: &mut Consumer<Bytes, Raw>, count: usize) -> Vec<Delivery<Bytes>> {
     let mut taken = Vec::new();
     for _ in 0..count {
-        let next = tokio::time::timeout(PATIENCE, consumer.next()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, consumer.next()).await;
         taken.push(next.unwrap().unwrap().unwrap());
     }
     taken
@@ -106,7 +106,8 @@ async fn a_failure_that_nobody_waited_for_is_kept() {
 async fn an_idle_consumer_leaves_a_leader_that_went_silent() {
     let (silent, next) = (leased(0).await, leased(1).await);
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
-    let client = quorate_client::Client::builder().endpoints(endpoints).timeout(PATIENCE).build().unwrap();
+    let client =
+        quorate_client::Client::builder().endpoints(endpoints).timeout(WAIT_TIMEOUT).build().unwrap();
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     assert_eq!(silent.state.lock().attaches.len(), 1);
     silent.state.lock().silent = true; // its streams stay open and say nothing

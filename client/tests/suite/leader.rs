@@ -9,13 +9,13 @@ use quorate_client::{BoxedIo, Client, Connector, Error, QueueSettings, Reason, T
 
 use crate::fake::Fake;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn the_leader_is_followed_to_an_endpoint_nobody_named() {
     let (follower, leader) = (Fake::start().await, Fake::start().await);
     follower.state.lock().leader_elsewhere = Some(leader.address.clone());
-    let producer = follower.client(PATIENCE).raw_queue("q").producer().open().await.unwrap();
+    let producer = follower.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     producer.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
     assert_eq!(leader.bodies(), ["a"]);
     assert!(follower.bodies().is_empty());
@@ -53,7 +53,7 @@ async fn without_a_leader_the_error_says_what_each_endpoint_answered() {
 async fn what_is_certain_is_not_repeated() {
     let fake = Fake::start().await;
     fake.state.lock().refuse_all = Some("UNKNOWN_QUEUE");
-    let Err(error) = fake.client(PATIENCE).raw_queue("q").consumer().attach().await else {
+    let Err(error) = fake.client(WAIT_TIMEOUT).raw_queue("q").consumer().attach().await else {
         panic!("attached")
     };
     assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
@@ -63,7 +63,7 @@ async fn what_is_certain_is_not_repeated() {
 #[tokio::test]
 async fn a_change_whose_answer_was_lost_is_unknown_whatever_is_answered_after_it() {
     let fake = Fake::start().await;
-    let queues = fake.client(PATIENCE).queues();
+    let queues = fake.client(WAIT_TIMEOUT).queues();
     fake.state.lock().queue_answers = ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
     let error = queues.delete("q").await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error}");
@@ -116,7 +116,7 @@ async fn a_leader_that_is_elected_while_the_silent_one_is_tried_is_found_at_once
     let (silent, next) = (Fake::start().await, Fake::start().await);
     next.state.lock().leader_addr = Some(silent.address.clone());
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
-    let client = Client::builder().endpoints(endpoints).timeout(PATIENCE).build().unwrap();
+    let client = Client::builder().endpoints(endpoints).timeout(WAIT_TIMEOUT).build().unwrap();
     let producer = client.raw_queue("q").producer().open().await.unwrap();
     (silent.state.lock().silent, silent.state.lock().hold) = (true, true);
     next.state.lock().producer = silent.state.lock().producer.take();
@@ -159,7 +159,7 @@ async fn everything_follows_a_leader_that_returned_under_its_own_name() {
         let mut endpoints = vec![format!("http://{LEADER}")];
         endpoints.extend(has_follower.then(|| format!("http://{}", follower.address)));
         let client = Client::builder().endpoints(endpoints).connector(ByName(Arc::clone(&named)));
-        let client = client.timeout(PATIENCE).build().unwrap();
+        let client = client.timeout(WAIT_TIMEOUT).build().unwrap();
         let queue = client.raw_queue("q");
         let producer = queue.producer().open().await.unwrap();
         let mut consumers = Vec::new();
@@ -186,7 +186,7 @@ async fn everything_follows_a_leader_that_returned_under_its_own_name() {
 #[tokio::test]
 async fn a_backup_that_was_interrupted_never_looks_complete() {
     let node = Fake::start().await;
-    let mut backup = node.client(PATIENCE).cluster().backup(None).await.unwrap();
+    let mut backup = node.client(WAIT_TIMEOUT).cluster().backup(None).await.unwrap();
     assert_eq!(backup.next().await.unwrap().unwrap(), "first");
     for _ in 0..2 {
         assert!(matches!(backup.next().await, Err(Error::Interrupted(_))));

@@ -6,7 +6,7 @@ use quorate_client::{Error, Message, Pending, Producer, Raw, Reason};
 
 use crate::fake::Fake;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn send_all(producer: &Producer<Bytes, Raw>, bodies: &[String]) -> Vec<Pending> {
     let mut pending = Vec::new();
@@ -26,13 +26,13 @@ async fn until(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, waiting).await.unwrap();
 }
 
 #[tokio::test]
 async fn messages_are_stored_in_order_and_the_session_is_ended() {
     let fake = Fake::start().await;
-    let producer = fake.client(PATIENCE).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let pending = send_all(&producer, &numbered(500)).await;
     for (i, pending) in pending.into_iter().enumerate() {
         let receipt = pending.await.unwrap();
@@ -47,7 +47,7 @@ async fn messages_are_stored_in_order_and_the_session_is_ended() {
 async fn the_window_bounds_what_is_in_flight_and_what_waits_goes_out_in_batches() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().window(100).batch_messages(32).open().await.unwrap();
     let mut pending = send_all(&producer, &numbered(100)).await;
     assert!(producer.send(Bytes::from_static(b"one too many")).now_or_never().is_none());
@@ -69,7 +69,7 @@ async fn the_window_bounds_what_is_in_flight_and_what_waits_goes_out_in_batches(
 #[tokio::test]
 async fn a_busy_sender_makes_long_batches_and_lets_them_leave_meanwhile() {
     let fake = Fake::start().await;
-    let producer = fake.client(PATIENCE).raw_queue("q").producer().window(1000).open().await.unwrap();
+    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().window(1000).open().await.unwrap();
     tokio::task::yield_now().await;
     let _pending = send_all(&producer, &numbered(1000)).await;
     producer.flush().await.unwrap();
@@ -80,7 +80,7 @@ async fn a_busy_sender_makes_long_batches_and_lets_them_leave_meanwhile() {
 #[tokio::test]
 async fn a_cut_stream_loses_and_repeats_nothing() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().batch_messages(5).open().await.unwrap();
     let bodies = numbered(300);
     let mut pending = Vec::new();
@@ -105,7 +105,7 @@ async fn a_cut_stream_loses_and_repeats_nothing() {
 async fn a_refused_message_fails_alone_and_the_later_ones_close_the_gap() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().batch_messages(1).open().await.unwrap();
     let bodies: Vec<String> = ["a", "bad 1", "b", "c", "bad 2", "d"].map(String::from).into();
     let pending = send_all(&producer, &bodies).await;
@@ -130,7 +130,7 @@ async fn a_refused_message_fails_alone_and_the_later_ones_close_the_gap() {
 #[tokio::test]
 async fn a_holder_that_is_fenced_stops() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let first = queue.producer().session("mine").open().await.unwrap();
     first.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
     let second = queue.producer().session("mine").open().await.unwrap();
@@ -146,7 +146,7 @@ async fn a_holder_that_is_fenced_stops() {
 #[tokio::test]
 async fn what_another_holder_stored_is_not_taken_for_ones_own() {
     let fake = Fake::start().await;
-    let producer = fake.client(PATIENCE).raw_queue("q").producer().session("mine").open().await.unwrap();
+    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().session("mine").open().await.unwrap();
     fake.state.lock().hold = true;
     let pending = producer.send(Bytes::from_static(b"mine")).await.unwrap();
     {
@@ -188,7 +188,7 @@ async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason
 #[tokio::test]
 async fn what_is_stored_gets_its_receipt_when_there_is_room_again() {
     let fake = Fake::start().await;
-    let producer = fake.client(PATIENCE).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "NO_SPACE").await;
     let second = producer.send(Bytes::from_static(b"b")).await.unwrap();
     fake.state.lock().refuse_batches = None;
@@ -200,7 +200,7 @@ async fn what_is_stored_gets_its_receipt_when_there_is_room_again() {
 #[tokio::test]
 async fn what_is_stored_and_refused_for_good_is_unknown_and_nothing_takes_its_number() {
     let fake = Fake::start().await;
-    let producer = fake.client(PATIENCE).raw_queue("q").producer().open().await.unwrap();
+    let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "UNKNOWN_QUEUE").await;
     let error = first.await.unwrap_err();
     assert!(matches!(error, Error::Unknown { .. }), "{error}");
@@ -214,7 +214,7 @@ async fn what_is_stored_and_refused_for_good_is_unknown_and_nothing_takes_its_nu
 #[tokio::test]
 async fn a_close_without_an_answer_leaves_no_session_behind() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     for lose_ends in [1, 2] {
         let producer = queue.producer().session("mine").open().await.unwrap();
         producer.send(Bytes::from_static(b"a")).await.unwrap().await.unwrap();
@@ -227,7 +227,7 @@ async fn a_close_without_an_answer_leaves_no_session_behind() {
 #[tokio::test]
 async fn a_fenced_holder_cannot_close() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let first = queue.producer().session("mine").open().await.unwrap();
     let second = queue.producer().session("mine").open().await.unwrap();
     let error = first.close().await.unwrap_err();
@@ -250,7 +250,7 @@ async fn a_close_whose_fate_cannot_be_told_says_so() {
 #[tokio::test]
 async fn messages_wait_for_their_batch_to_fill_as_long_as_they_may() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let linger = Duration::from_millis(300);
     let producer = queue.producer().batch_messages(10).linger(linger).open().await.unwrap();
     let sent_at = tokio::time::Instant::now();
@@ -275,7 +275,7 @@ async fn messages_wait_for_their_batch_to_fill_as_long_as_they_may() {
 #[tokio::test]
 async fn an_idle_producer_keeps_its_session() {
     let fake = Fake::start().await;
-    let queue = fake.client(PATIENCE).raw_queue("q");
+    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().ttl(Duration::from_millis(200)).open().await.unwrap();
     producer.send(Bytes::from("a")).await.unwrap().await.unwrap();
     until(|| fake.state.lock().opens >= 4).await;

@@ -13,7 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use crate::fake::Fake;
 use crate::otel::Otel;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 /// Publishes one message to `from`, has a worker pass it on to `to`, and returns what arrived there.
@@ -36,7 +36,7 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
                 Ok::<_, quorate_client::Error>(Outcome::Ack)
             }
         });
-    tokio::time::timeout(PATIENCE, worker).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, worker).await.unwrap().unwrap();
     let carried = |fake: &Fake| {
         let whole = fake.state.lock().whole.clone();
         let header = whole[0].headers.iter().find(|header| header.name == TRACEPARENT)?.value.clone();
@@ -48,12 +48,12 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
 #[tokio::test]
 async fn what_a_handler_publishes_belongs_to_the_trace_of_its_message() {
     let (first, second) = (Fake::start().await, Fake::start().await);
-    let queues = [&first, &second].map(|fake| fake.client(PATIENCE).raw_queue("q"));
+    let queues = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let [from, to] = queues.clone();
     assert!(passed_on(&first, &from, &second, to).await.is_empty(), "where no trace was begun there is none");
 
     let (first, second) = (Fake::start().await, Fake::start().await);
-    let [from, to] = [&first, &second].map(|fake| fake.client(PATIENCE).raw_queue("q"));
+    let [from, to] = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let context: TraceContext = PARENT.parse().unwrap();
     let carried = context.clone().scope(passed_on(&first, &from, &second, to)).await;
     assert_eq!(carried[0], context);
@@ -71,7 +71,7 @@ async fn spans_of_opentelemetry_go_on_from_queue_to_queue() {
     let (first, second) = (Fake::start().await, Fake::start().await);
     let client = |fake: &Fake| {
         let builder = Client::builder().endpoints([format!("http://{}", fake.address)]);
-        builder.timeout(PATIENCE).tracer(Otel).build().unwrap()
+        builder.timeout(WAIT_TIMEOUT).tracer(Otel).build().unwrap()
     };
     let [from, to] = [&first, &second].map(|fake| client(fake).raw_queue("q"));
     let root = tracing::info_span!("request");

@@ -7,7 +7,7 @@ use quorate_proto::v1;
 
 use crate::fake::Fake;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the next settle says.
 async fn settled(fake: &Fake) -> v1::SettleRange {
@@ -20,7 +20,7 @@ async fn settled(fake: &Fake) -> v1::SettleRange {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap()
+    tokio::time::timeout(WAIT_TIMEOUT, waiting).await.unwrap()
 }
 
 async fn with_one_message() -> Fake {
@@ -35,7 +35,7 @@ async fn with_one_message() -> Fake {
 async fn a_handler_that_panics_at_once_has_failed_and_the_worker_goes_on() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| -> Ready<()> { panic!("at once") };
-    let worker = fake.client(PATIENCE).raw_queue("q").worker().start(handler);
+    let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);
     let range = settled(&fake).await;
     assert_eq!((range.outcome(), &*range.reason), (v1::Outcome::Retry, "the handler panicked: at once"));
     assert!(!worker.is_over());
@@ -47,7 +47,7 @@ async fn a_handler_that_panics_at_once_has_failed_and_the_worker_goes_on() {
 async fn the_error_of_a_handler_is_kept_as_far_as_it_fits() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| async { Err::<(), _>("no".repeat(200)) };
-    let worker = fake.client(PATIENCE).raw_queue("q").worker().start(handler);
+    let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);
     assert_eq!(settled(&fake).await.reason, "no".repeat(128));
     worker.stop().await.unwrap();
 }

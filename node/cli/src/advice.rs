@@ -13,19 +13,19 @@ const FIXED: [&str; 2] = ["order", "retain.latest_per_key"];
 /// What was typed.
 pub(super) struct Typed<'a> {
     /// The verb, word by word.
-    verb: Vec<&'a str>,
+    subcommand: Vec<&'a str>,
     /// What was given to it.
     pub(super) given: &'a ArgMatches,
 }
 
 impl<'a> Typed<'a> {
     pub(super) fn new(matches: &'a ArgMatches) -> Self {
-        let (mut verb, mut given) = (Vec::new(), matches);
+        let (mut subcommand, mut given) = (Vec::new(), matches);
         while let Some((word, below)) = given.subcommand() {
-            verb.push(word);
+            subcommand.push(word);
             given = below;
         }
-        Self { verb, given }
+        Self { subcommand, given }
     }
 
     /// The queue that the verb is about, if it names one.
@@ -36,12 +36,13 @@ impl<'a> Typed<'a> {
     /// The option or argument that became a field: `--lease` for `lease_ms`, `NAME` for `name`.
     fn word_for(&self, field: &str) -> Option<String> {
         let command = help::command();
-        let verb = self.verb.iter().try_fold(&command, |command, word| command.find_subcommand(word))?;
+        let subcommand =
+            self.subcommand.iter().try_fold(&command, |command, word| command.find_subcommand(word))?;
         // A time can be given in two ways.
         let is_time = |id: &str| field == "deliver_at_ms" && ["at", "delay"].contains(&id);
         let named = |id: &str| field.starts_with(id) || id.starts_with(field) || is_time(id);
         let typed = self.given.ids().map(clap::Id::as_str).filter(|id| named(id));
-        let arg = typed.filter_map(|id| verb.get_arguments().find(|arg| arg.get_id() == id)).next()?;
+        let arg = typed.filter_map(|id| subcommand.get_arguments().find(|arg| arg.get_id() == id)).next()?;
         match arg.get_long() {
             Some(long) => Some(format!("--{long}")),
             None => Some(arg.get_id().as_str().to_uppercase()),
@@ -53,11 +54,11 @@ impl<'a> Typed<'a> {
 pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
     let action = match failure.reason.as_deref() {
         // The field is none of this verb's: it is a setting of the queue.
-        Some("INVALID") if typed.verb == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
+        Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
             typed.queue().map(|queue| format!("`quorate queue update {queue} --trace 64MiB` has it keep one"))
         }
         Some("INVALID") => failure.details.get("field").and_then(|field| {
-            let help = format!("`quorate {} --help` says what it takes", typed.verb.join(" "));
+            let help = format!("`quorate {} --help` says what it takes", typed.subcommand.join(" "));
             let range = range(field, &failure.details).unwrap_or_default();
             Some(format!("correct {}{range}; {help}", typed.word_for(field)?))
         }),

@@ -21,7 +21,7 @@ use super::table::table;
 use super::units::duration;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Keep the options of a connection under a name, and use them from now on.
     Add(Named),
     /// Use another context from now on.
@@ -148,23 +148,23 @@ fn unknown(name: &str) -> Failure {
     Failure::usage(format!("there is no context {name:?}"), "look at `quorate context list`")
 }
 
-pub(super) fn run(verb: Verb) -> Result<(), Failure> {
+pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
     let mut all = Contexts::read()?;
-    let (name, what, format) = match verb {
-        Verb::List(args) => return list(&all, args.options.output),
-        Verb::Add(Named { name, options }) => {
+    let (name, what, format) = match subcommand {
+        Cmd::List(args) => return list(&all, args.options.output),
+        Cmd::Add(Named { name, options }) => {
             all.context.insert(name.clone(), options.connection()?);
             all.current = Some(name.clone());
             (name, "is used from now on", options.output)
         }
-        Verb::Use(Named { name, options }) => {
+        Cmd::Use(Named { name, options }) => {
             if !all.context.contains_key(&name) {
                 return Err(unknown(&name));
             }
             all.current = Some(name.clone());
             (name, "is used from now on", options.output)
         }
-        Verb::Remove(Named { name, options }) => {
+        Cmd::Remove(Named { name, options }) => {
             all.context.remove(&name).ok_or_else(|| unknown(&name))?;
             all.current = all.current.filter(|current| *current != name);
             (name, "is forgotten", options.output)

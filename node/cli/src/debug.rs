@@ -15,12 +15,12 @@ use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 
 /// A member or a leader that is away is not waited for longer: that may be the problem.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The directory in the archive.
 const ROOT: &str = "quorate-bundle";
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Write the status, versions, settings, logs and metrics of all members into one archive.
     ///
     /// It has names and addresses, and neither messages nor credentials.
@@ -46,8 +46,8 @@ struct Bundle {
     missing: Vec<String>,
 }
 
-pub(super) async fn run(Verb::Bundle { file, options }: Verb) -> Result<(), Failure> {
-    let bundle = Bundle::gather(&options.client_within(PATIENCE)?.cluster()).await?;
+pub(super) async fn run(Cmd::Bundle { file, options }: Cmd) -> Result<(), Failure> {
+    let bundle = Bundle::gather(&options.client_within(WAIT_TIMEOUT)?.cluster()).await?;
     let unwritten =
         |e| Failure::new(format!("{} is not written: {e}", file.display()), "choose another file");
     bundle.write(&file).map_err(unwritten)?;

@@ -12,7 +12,7 @@ use super::output::{Format, print_json, print_line};
 use super::units::{duration, time};
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Take a message that is not due yet out of the queue.
     Cancel(Cancel),
     /// Have a message that is not due yet fall due at another time.
@@ -86,13 +86,13 @@ pub(super) struct Reschedule {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Cancel(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Cancel(args) => {
             args.options.client()?.queues().cancel(&args.queue, args.message.which()).await?;
             done(&args.queue, &args.message, "cancelled", &args.options)
         }
-        Verb::Reschedule(args) => {
+        Cmd::Reschedule(args) => {
             let client: Client = args.options.client()?;
             let now = UNIX_EPOCH + Duration::from_millis(now_ms());
             let at = args.at.unwrap_or_else(|| now + args.delay.unwrap_or_default());

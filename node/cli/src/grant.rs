@@ -8,7 +8,7 @@ use super::options::Options;
 use super::user::done;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Give a user permissions besides those that it has.
     Add(Args),
     /// Take permissions from a user that it has for just this pattern.
@@ -62,15 +62,15 @@ impl Of {
     }
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    let (Verb::Add(args) | Verb::Remove(args)) = &verb;
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    let (Cmd::Add(args) | Cmd::Remove(args)) = &subcommand;
     let (users, permissions) = (args.options.client()?.users(), args.permissions.clone());
     let grant = Grant { resource: args.of.resource(), ..Grant::queue(&args.pattern, permissions) };
-    match &verb {
-        Verb::Add(_) => users.grant(&args.user, grant).await?,
-        Verb::Remove(_) => users.revoke(&args.user, grant).await?,
+    match &subcommand {
+        Cmd::Add(_) => users.grant(&args.user, grant).await?,
+        Cmd::Remove(_) => users.revoke(&args.user, grant).await?,
     }
-    let what = if matches!(verb, Verb::Add(_)) { "may do more" } else { "may do less" };
+    let what = if matches!(subcommand, Cmd::Add(_)) { "may do more" } else { "may do less" };
     done(&args.user, what, args.options.output)
 }
 

@@ -75,8 +75,8 @@ mod tests {
     fn each_word_gets_its_advice() {
         for (words, wanted) in HABITS {
             for word in *words {
-                let verb = if word.starts_with("--") { "quorate stat q" } else { "quorate" };
-                assert_eq!(advice(&format!("{verb} {word}")).as_deref(), Some(*wanted), "{word}");
+                let subcommand = if word.starts_with("--") { "quorate stat q" } else { "quorate" };
+                assert_eq!(advice(&format!("{subcommand} {word}")).as_deref(), Some(*wanted), "{word}");
             }
         }
         assert!(advice("quorate receive q --group=billing").is_some());
@@ -95,10 +95,13 @@ mod tests {
         let quoted = HABITS.iter().flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
         for line in quoted.filter_map(|line| line.strip_prefix("quorate ")) {
             let (verbs, option) = line.split_once(" --").unwrap_or((line, ""));
-            let verb = verbs.split(' ').try_fold(&root, |verb, word| verb.find_subcommand(word)).expect(line);
+            let subcommand = verbs
+                .split(' ')
+                .try_fold(&root, |subcommand, word| subcommand.find_subcommand(word))
+                .expect(line);
             // A value may follow the option.
             if let Some(long) = option.split_whitespace().next() {
-                assert!(verb.get_arguments().any(|arg| arg.get_long() == Some(long)), "{line}");
+                assert!(subcommand.get_arguments().any(|arg| arg.get_long() == Some(long)), "{line}");
             }
         }
     }

@@ -60,7 +60,7 @@ fn verbs(command: &Command) -> StyledStr {
         // Writing to a text cannot fail.
         let _ = writeln!(text, "{header}{group}:{header:#}");
         for name in names {
-            let about = command.find_subcommand(name).and_then(|verb| verb.get_about());
+            let about = command.find_subcommand(name).and_then(|subcommand| subcommand.get_about());
             let about = about.map_or_else(
                 || "Show help, also of a verb: quorate help publish".into(),
                 ToString::to_string,

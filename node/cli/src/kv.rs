@@ -18,7 +18,7 @@ use super::watch::Watch;
 const VALUE_CHARS: usize = 60;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Print the value of a key; exit 1 if it is absent.
     Get(Get),
     /// The keys that begin with a prefix, in the order of their bytes.
@@ -130,25 +130,25 @@ pub(super) struct Wait {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Get(args) => get(args).await,
-        Verb::List(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Get(args) => get(args).await,
+        Cmd::List(args) => {
             let kv = args.watch.client(&args.options)?.kv();
             args.watch
                 .show(&args.options, async |frame: &mut Frame| list(&kv, &args.prefix, frame).await)
                 .await
         }
-        Verb::Put(args) => {
+        Cmd::Put(args) => {
             let transaction = args.options.client()?.transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
             write(transaction, &args.key, args.if_version, "written", args.options.output).await
         }
-        Verb::Delete(args) => {
+        Cmd::Delete(args) => {
             let transaction = args.options.client()?.transaction().delete(&args.key);
             write(transaction, &args.key, args.if_version, "deleted", args.options.output).await
         }
-        Verb::Wait(args) => {
+        Cmd::Wait(args) => {
             let found = args.options.client()?.kv().wait(&args.key, args.since, args.at_most).await?;
             if found.as_ref().map_or(0, |found| found.version) == args.since {
                 let what = format!("the key {:?} did not change in time", args.key);

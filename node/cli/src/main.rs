@@ -36,7 +36,6 @@ mod namespace;
 mod options;
 mod output;
 mod parked;
-mod patience;
 mod peek;
 mod producers;
 mod publish;
@@ -62,6 +61,7 @@ mod trace;
 mod transact;
 mod units;
 mod user;
+mod wait_notice;
 mod watch;
 mod whoami;
 
@@ -95,11 +95,11 @@ Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no 
 )]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: Cmd,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum Cmd {
     /// A whole cluster in one process, for trying it.
     #[cfg(feature = "node")]
     Dev(server::dev::Args),
@@ -116,7 +116,7 @@ Examples:
     quorate queue show orders
 "
     )]
-    Queue(queue::Verb),
+    Queue(queue::Cmd),
     /// Create, list, show, update, pause, move and delete subscriptions of a queue.
     #[command(
         subcommand,
@@ -127,7 +127,7 @@ Examples:
     quorate sub list orders
 "
     )]
-    Sub(sub::Verb),
+    Sub(sub::Cmd),
     /// Publish a message, or those of a file.
     Publish(publish::Args),
     /// Publish a message to a subject: every queue with a route that matches gets it.
@@ -160,7 +160,7 @@ Examples:
     quorate parked redrive orders
 "
     )]
-    Parked(parked::Verb),
+    Parked(parked::Cmd),
     /// Messages that are not due yet: cancel them, or move their time.
     #[command(
         subcommand,
@@ -171,7 +171,7 @@ Examples:
     quorate delayed reschedule orders --id remind-8 --delay 1h
 "
     )]
-    Delayed(delayed::Verb),
+    Delayed(delayed::Cmd),
     /// Messages that are published again and again, by a timetable.
     #[command(
         subcommand,
@@ -182,7 +182,7 @@ Examples:
     quorate schedule list
 "
     )]
-    Schedule(schedule::Verb),
+    Schedule(schedule::Cmd),
     /// Settle, publish and write keys in one step, all or nothing.
     Transact(transact::Args),
     /// The KV of the namespace: read, write, delete, wait.
@@ -195,7 +195,7 @@ Examples:
     quorate kv get order/1
 "
     )]
-    Kv(kv::Verb),
+    Kv(kv::Cmd),
     /// Exact figures of one subscription of a queue: `default`, unless --sub names another.
     Stat(stat::Args),
     /// The cluster's members and their state.
@@ -208,11 +208,11 @@ Examples:
     quorate cluster status --watch
 "
     )]
-    Cluster(cluster::Verb),
+    Cluster(cluster::Cmd),
     /// Check a backup that `cluster backup` has made.
     #[cfg(feature = "node")]
     #[command(subcommand, after_help = backup::EXAMPLES)]
-    Backup(backup::Verb),
+    Backup(backup::Cmd),
     /// Read the data directory of a stopped node.
     #[cfg(feature = "node")]
     Inspect(inspect::Args),
@@ -232,7 +232,7 @@ Examples:
     quorate debug bundle monday.tar
 "
     )]
-    Debug(debug::Verb),
+    Debug(debug::Cmd),
     /// Measure this cluster, and check what it promises while measuring.
     #[command(
         subcommand,
@@ -243,7 +243,7 @@ Examples:
     quorate bench publish --size 16KiB --seconds 2
 "
     )]
-    Bench(bench::Verb),
+    Bench(bench::Cmd),
     /// Namespaces: queues, sessions and keys of their own, and quotas.
     #[command(
         subcommand,
@@ -254,7 +254,7 @@ Examples:
     quorate queue create invoices --namespace shop
 "
     )]
-    Namespace(namespace::Verb),
+    Namespace(namespace::Cmd),
     /// Users: create, list and delete them. As long as there are none, everybody may do everything.
     #[command(
         subcommand,
@@ -265,7 +265,7 @@ Examples:
     quorate user list --token-file ada.token
 "
     )]
-    User(user::Verb),
+    User(user::Cmd),
     /// Tokens, by which programs show who they are.
     #[command(
         subcommand,
@@ -276,7 +276,7 @@ Examples:
     quorate token revoke shop server-7 --token-file ada.token
 "
     )]
-    Token(token::Verb),
+    Token(token::Cmd),
     /// What users may do.
     #[command(
         subcommand,
@@ -288,7 +288,7 @@ Examples:
     quorate grant remove shop consume orders --token-file ada.token
 "
     )]
-    Grant(grant::Verb),
+    Grant(grant::Cmd),
     /// Who administered what: the last 100,000 acts.
     Audit(audit::Args),
     /// Exchange a password for a token that ends by itself, and use it from now on.
@@ -303,7 +303,7 @@ Examples:
     quorate context list
 "
     )]
-    Context(context::Verb),
+    Context(context::Cmd),
     /// As whom the cluster knows this command.
     Whoami(whoami::Args),
     /// Whether a user may do something.
@@ -318,7 +318,7 @@ Examples:
     quorate tls issue n1 --dir tls-here
 "
     )]
-    Tls(tls::Verb),
+    Tls(tls::Cmd),
     /// Print what a shell needs to complete this command.
     Completions(completions::Args),
     /// Print a manual page, or write all of them.
@@ -339,12 +339,12 @@ fn main() -> ExitCode {
     if options.as_ref().is_some_and(|options| options.wide) {
         table::keep_columns();
     }
-    let runtime = match runtime_for(&mut cli.verb) {
+    let runtime = match runtime_for(&mut cli.subcommand) {
         Ok(runtime) => runtime,
         Err(error) => return Failure::new(format!("the runtime cannot start: {error}"), "").report(format),
     };
     let outcome = runtime.block_on(async {
-        let failure = match (run(cli.verb).await, &options) {
+        let failure = match (run(cli.subcommand).await, &options) {
             (Err(failure), Some(options)) => suggest::meant(failure, options, typed.queue()).await,
             (outcome, _) => return outcome,
         };
@@ -358,61 +358,61 @@ fn main() -> ExitCode {
     }
 }
 
-fn runtime_for(verb: &mut Verb) -> std::io::Result<tokio::runtime::Runtime> {
-    match verb {
+fn runtime_for(subcommand: &mut Cmd) -> std::io::Result<tokio::runtime::Runtime> {
+    match subcommand {
         #[cfg(feature = "node")]
-        Verb::Serve(args) => args.runtime(),
+        Cmd::Serve(args) => args.runtime(),
         _ => tokio::runtime::Runtime::new(),
     }
 }
 
-async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
+async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
         #[cfg(feature = "node")]
-        Verb::Dev(args) => Box::pin(server::dev::run(args)).await,
+        Cmd::Dev(args) => Box::pin(server::dev::run(args)).await,
         #[cfg(feature = "node")]
-        Verb::Serve(args) => Box::pin(server::serve::run(*args)).await,
-        Verb::Queue(verb) => queue::run(verb).await,
-        Verb::Sub(verb) => sub::run(verb).await,
-        Verb::Read(args) => Box::pin(read::run(args)).await,
-        Verb::Explain(args) => explain::run(args).await,
-        Verb::Consumers(args) => consumers::run(args).await,
-        Verb::Producers(args) => producers::run(args).await,
-        Verb::Parked(verb) => parked::run(verb).await,
-        Verb::Delayed(verb) => delayed::run(verb).await,
-        Verb::Publish(args) => Box::pin(publish::run(args)).await,
-        Verb::Route(args) => route::run(args).await,
-        Verb::Schedule(verb) => Box::pin(schedule::run(verb)).await,
-        Verb::Receive(args) => Box::pin(receive::run(args)).await,
-        Verb::Request(args) => request::run(args).await,
-        Verb::Peek(args) => peek::run(args).await,
-        Verb::Copy(args) => Box::pin(copy::run(args)).await,
-        Verb::Trace(args) => trace::run(args).await,
-        Verb::Transact(args) => transact::run(args).await,
-        Verb::Kv(verb) => kv::run(verb).await,
-        Verb::Stat(args) => stat::run(args).await,
-        Verb::Cluster(verb) => cluster::run(verb).await,
+        Cmd::Serve(args) => Box::pin(server::serve::run(*args)).await,
+        Cmd::Queue(subcommand) => queue::run(subcommand).await,
+        Cmd::Sub(subcommand) => sub::run(subcommand).await,
+        Cmd::Read(args) => Box::pin(read::run(args)).await,
+        Cmd::Explain(args) => explain::run(args).await,
+        Cmd::Consumers(args) => consumers::run(args).await,
+        Cmd::Producers(args) => producers::run(args).await,
+        Cmd::Parked(subcommand) => parked::run(subcommand).await,
+        Cmd::Delayed(subcommand) => delayed::run(subcommand).await,
+        Cmd::Publish(args) => Box::pin(publish::run(args)).await,
+        Cmd::Route(args) => route::run(args).await,
+        Cmd::Schedule(subcommand) => Box::pin(schedule::run(subcommand)).await,
+        Cmd::Receive(args) => Box::pin(receive::run(args)).await,
+        Cmd::Request(args) => request::run(args).await,
+        Cmd::Peek(args) => peek::run(args).await,
+        Cmd::Copy(args) => Box::pin(copy::run(args)).await,
+        Cmd::Trace(args) => trace::run(args).await,
+        Cmd::Transact(args) => transact::run(args).await,
+        Cmd::Kv(subcommand) => kv::run(subcommand).await,
+        Cmd::Stat(args) => stat::run(args).await,
+        Cmd::Cluster(subcommand) => cluster::run(subcommand).await,
         #[cfg(feature = "node")]
-        Verb::Backup(verb) => backup::run(verb).await,
+        Cmd::Backup(subcommand) => backup::run(subcommand).await,
         #[cfg(feature = "node")]
-        Verb::Inspect(args) => Box::pin(inspect::run(args)).await,
-        Verb::Export(args) => definitions::export::run(args).await,
-        Verb::Import(args) => Box::pin(definitions::import::run(args)).await,
-        Verb::Health(args) => health::run(args).await,
-        Verb::Debug(verb) => Box::pin(debug::run(verb)).await,
-        Verb::Bench(verb) => Box::pin(bench::run(verb)).await,
-        Verb::Tls(verb) => tls::run(&verb),
-        Verb::Namespace(verb) => namespace::run(verb).await,
-        Verb::User(verb) => user::run(verb).await,
-        Verb::Token(verb) => token::run(verb).await,
-        Verb::Grant(verb) => grant::run(verb).await,
-        Verb::Audit(args) => audit::run(args).await,
-        Verb::Login(args) => context::login(args).await,
-        Verb::Context(verb) => context::run(verb),
-        Verb::Whoami(args) => whoami::run(args).await,
-        Verb::Can(args) => whoami::can(args).await,
-        Verb::Completions(args) => completions::run(&args),
-        Verb::Man(args) => man::run(&args),
+        Cmd::Inspect(args) => Box::pin(inspect::run(args)).await,
+        Cmd::Export(args) => definitions::export::run(args).await,
+        Cmd::Import(args) => Box::pin(definitions::import::run(args)).await,
+        Cmd::Health(args) => health::run(args).await,
+        Cmd::Debug(subcommand) => Box::pin(debug::run(subcommand)).await,
+        Cmd::Bench(subcommand) => Box::pin(bench::run(subcommand)).await,
+        Cmd::Tls(subcommand) => tls::run(&subcommand),
+        Cmd::Namespace(subcommand) => namespace::run(subcommand).await,
+        Cmd::User(subcommand) => user::run(subcommand).await,
+        Cmd::Token(subcommand) => token::run(subcommand).await,
+        Cmd::Grant(subcommand) => grant::run(subcommand).await,
+        Cmd::Audit(args) => audit::run(args).await,
+        Cmd::Login(args) => context::login(args).await,
+        Cmd::Context(subcommand) => context::run(subcommand),
+        Cmd::Whoami(args) => whoami::run(args).await,
+        Cmd::Can(args) => whoami::can(args).await,
+        Cmd::Completions(args) => completions::run(&args),
+        Cmd::Man(args) => man::run(&args),
     }
 }
 

@@ -22,7 +22,7 @@ Examples:
 pub(super) struct Args {
     /// The verb whose page is printed [default: the page of the command itself].
     #[arg(conflicts_with = "dir")]
-    verb: Vec<String>,
+    subcommand: Vec<String>,
     /// Write the pages of all verbs into this directory, which is made if need be.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -41,7 +41,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         return print_line(&format!("{written} pages written to {}", dir.display()));
     }
     let mut of = &command;
-    for word in &args.verb {
+    for word in &args.subcommand {
         of = of.find_subcommand(word).ok_or_else(|| {
             let what = format!("there is no verb {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
             Failure::usage(what, "`quorate help` lists the verbs")
@@ -54,7 +54,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
 /// Writes the page of a command and those below it. Returns how many.
 fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
     std::fs::write(dir.join(Man::new(command.clone()).get_filename()), page(command)?)?;
-    command.get_subcommands().try_fold(1, |written, verb| Ok(written + write_all(verb, dir)?))
+    command.get_subcommands().try_fold(1, |written, subcommand| Ok(written + write_all(subcommand, dir)?))
 }
 
 fn page(command: &Command) -> io::Result<Vec<u8>> {

@@ -10,7 +10,7 @@ use super::table::table;
 use super::units::{bytes_for_people, size};
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Create a namespace.
     #[command(after_help = "\
 Examples:
@@ -110,27 +110,27 @@ impl Put {
     }
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => {
             args.options.client()?.namespaces().create(&args.name, args.over(Quotas::default())).await?;
             done(&args.name, "created", args.options.output)
         }
-        Verb::List { options } => {
+        Cmd::List { options } => {
             let found = options.client()?.namespaces().list().await?;
             show(&found, options.output)
         }
-        Verb::Show(named) => {
+        Cmd::Show(named) => {
             let found = named.options.client()?.namespaces().show(&named.name).await?;
             show(&[found], named.options.output)
         }
-        Verb::Update(args) => {
+        Cmd::Update(args) => {
             let namespaces = args.options.client()?.namespaces();
             let now = namespaces.show(&args.name).await?;
             namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
             done(&args.name, "updated", args.options.output)
         }
-        Verb::Delete(named) => {
+        Cmd::Delete(named) => {
             named.options.client()?.namespaces().delete(&named.name).await?;
             done(&named.name, "deleted", named.options.output)
         }

@@ -9,9 +9,9 @@ use quorate_client::{Client, Error, Tls};
 use super::Failure;
 use super::context::{Context, path_text};
 use super::output::Format;
-use super::patience::Patience;
 use super::secret;
 use super::units::duration;
+use super::wait_notice::WaitNotice;
 
 /// How to reach the cluster and how to answer.
 #[derive(clap::Args, Clone, Debug)]
@@ -61,9 +61,9 @@ pub(super) struct Options {
 
 impl Options {
     /// Those that were given to a verb; `None` if it takes none.
-    pub(super) fn of(verb: &ArgMatches) -> Option<Self> {
-        verb.try_contains_id("endpoint").ok()?;
-        Self::from_arg_matches(verb).ok()
+    pub(super) fn of(subcommand: &ArgMatches) -> Option<Self> {
+        subcommand.try_contains_id("endpoint").ok()?;
+        Self::from_arg_matches(subcommand).ok()
     }
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
@@ -91,7 +91,7 @@ impl Options {
             (None, None) => builder,
         };
         let timeout = self.timeout.min(at_most);
-        builder.timeout(timeout).connector(Patience::new(timeout)).build().map_err(|error| {
+        builder.timeout(timeout).connector(WaitNotice::new(timeout)).build().map_err(|error| {
             let failure = Failure::from(error.clone());
             match error {
                 Error::Config(_) => Failure { action: self.corrected(), ..failure },

@@ -16,7 +16,7 @@ use super::units::many;
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// The parked messages, with the reasons of their failures.
     List(List),
     /// Make parked messages ready again in their places, as if they had never failed.
@@ -177,18 +177,18 @@ impl Which {
     }
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::List(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::List(args) => {
             let (selector, queues) = (args.which.selector(), args.watch.client(&args.options)?.queues());
             let look = async |frame: &mut Frame| {
                 peek::parked(&queues, &args.queue, &args.sub, &selector, args.count, frame).await
             };
             args.watch.show(&args.options, look).await
         }
-        Verb::Redrive(args) => unpark(args, true).await,
-        Verb::Discard(args) => unpark(args, false).await,
-        Verb::Move(args) => move_them(args).await,
+        Cmd::Redrive(args) => unpark(args, true).await,
+        Cmd::Discard(args) => unpark(args, false).await,
+        Cmd::Move(args) => move_them(args).await,
     }
 }
 

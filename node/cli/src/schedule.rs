@@ -20,7 +20,7 @@ use super::watch::Watch;
 const BODY_CHARS: usize = 40;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Publish a message again and again: each time exactly once. Replaces the schedule of this name.
     Create(Create),
     /// The schedules, with the time for which each publishes next.
@@ -96,15 +96,15 @@ pub(super) struct Delete {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => create(args).await,
-        Verb::List(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => create(args).await,
+        Cmd::List(args) => {
             let schedules = args.watch.client(&args.options)?.schedules();
             let look = async |frame: &mut Frame| list(&schedules.list().await?, frame);
             args.watch.show(&args.options, look).await
         }
-        Verb::Delete(args) => {
+        Cmd::Delete(args) => {
             args.options.client()?.schedules().delete(&args.name).await?;
             match args.options.output {
                 Format::Json => print_json(&serde_json::json!({ "name": args.name })),

@@ -24,7 +24,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const BACKDATED: Duration = DAY;
 
 #[derive(Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Make an authority that signs the certificates of a cluster.
     Init(InitArgs),
     /// Make a certificate for a node, or for a program that connects to the cluster.
@@ -80,10 +80,10 @@ pub(super) struct IssueArgs {
     days: u32,
 }
 
-pub(super) fn run(verb: &Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Init(args) => init(args),
-        Verb::Issue(args) => issue(args),
+pub(super) fn run(subcommand: &Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Init(args) => init(args),
+        Cmd::Issue(args) => issue(args),
     }
 }
 

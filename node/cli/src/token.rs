@@ -9,7 +9,7 @@ use super::units::lifetime;
 use super::user::done;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Make a token, which is shown once.
     Create(Create),
     /// Revoke a token; what was opened with it ends within 2 s.
@@ -56,15 +56,15 @@ pub(super) struct Revoke {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => {
             let users = args.options.client()?.users();
             let token = users.new_token(&args.user);
             let hand_in = users.add_token(&args.user, &args.name, &token, args.ttl);
             args.to.keep(&token, hand_in, args.options.output).await
         }
-        Verb::Revoke(args) => {
+        Cmd::Revoke(args) => {
             args.options.client()?.users().revoke_token(&args.user, &args.name).await?;
             done(&args.user, &format!("has no token {} any more", args.name), args.options.output)
         }

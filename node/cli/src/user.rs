@@ -14,7 +14,7 @@ use super::table::table;
 use super::units::rfc3339;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Create a user. The first one is an administrator; from then on everybody says who asks.
     Create(Create),
     /// All users, with their tokens and what they may do.
@@ -97,18 +97,18 @@ pub(super) struct Delete {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => create(args).await,
-        Verb::List(args) => list(&args.options).await,
-        Verb::Password(args) => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => create(args).await,
+        Cmd::List(args) => list(&args.options).await,
+        Cmd::Password(args) => {
             let password = args.new_password.as_deref().map(secret::read).transpose()?;
             let users = args.options.client()?.users();
             users.set_password(&args.name, password.as_deref()).await?;
             let what = if password.is_some() { "has a new password" } else { "has no password" };
             done(&args.name, what, args.options.output)
         }
-        Verb::Delete(args) => {
+        Cmd::Delete(args) => {
             args.options.client()?.users().delete(&args.name).await?;
             done(&args.name, "is deleted", args.options.output)
         }

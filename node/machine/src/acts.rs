@@ -1,7 +1,6 @@
 //! The record of administrative acts: the last [`ACTS_MAX`] of them, in their order.
 
-use crate::command::{Act, Action, By, Note, Recorded, Verb};
-use crate::lawful;
+use crate::command::{Act, Action, Actor, Op, RecordAudit, Recorded};
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
 use crate::reply::Refusal;
@@ -9,51 +8,52 @@ use crate::store::{Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
+use crate::validate;
 
 /// What a command does as an administrative act, and to what: the namespace, empty if it concerns the
 /// cluster, and a name. `None`: it is none.
-pub fn act_of(verb: &Verb) -> Option<(Act, &str, String)> {
+pub fn act_of(op: &Op) -> Option<(Act, &str, String)> {
     let of_sub =
         |queue: &str, name: &str| format!("{queue}/{}", if name.is_empty() { "default" } else { name });
-    let (act, namespace, subject) = match verb {
-        Verb::CreateQueue(one) => (Act::CreateQueue, &one.namespace, one.name.clone()),
-        Verb::UpdateQueue(one) => (Act::UpdateQueue, &one.namespace, one.name.clone()),
-        Verb::Purge(one) => (Act::PurgeQueue, &one.namespace, one.name.clone()),
-        Verb::DeleteQueue(one) => (Act::DeleteQueue, &one.namespace, one.name.clone()),
-        Verb::CreateSub(one) => (Act::CreateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Verb::UpdateSub(one) => (Act::UpdateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Verb::DeleteSub(one) => (Act::DeleteSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Verb::Seek(one) => (Act::SeekSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Verb::Pause(one) => {
+    let (act, namespace, subject) = match op {
+        Op::CreateQueue(one) => (Act::CreateQueue, &one.namespace, one.name.clone()),
+        Op::UpdateQueue(one) => (Act::UpdateQueue, &one.namespace, one.name.clone()),
+        Op::Purge(one) => (Act::PurgeQueue, &one.namespace, one.name.clone()),
+        Op::DeleteQueue(one) => (Act::DeleteQueue, &one.namespace, one.name.clone()),
+        Op::CreateSub(one) => (Act::CreateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
+        Op::UpdateSub(one) => (Act::UpdateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
+        Op::DeleteSub(one) => (Act::DeleteSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
+        Op::Seek(one) => (Act::SeekSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
+        Op::Pause(one) => {
             let act = if one.paused { Act::PauseSubscription } else { Act::ResumeSubscription };
             (act, &one.namespace, of_sub(&one.queue, &one.name))
         }
-        Verb::Unpark(one) => {
+        Op::Unpark(one) => {
             let redrives = one.action == Action::Redrive as i32;
             let act = if redrives { Act::RedriveMessages } else { Act::DiscardMessages };
             (act, &one.namespace, of_sub(&one.queue, &one.subscription))
         }
-        Verb::Reschedule(one) => (Act::RescheduleMessage, &one.namespace, one.queue.clone()),
-        Verb::PutUser(one) => {
+        Op::Reschedule(one) => (Act::RescheduleMessage, &one.namespace, one.queue.clone()),
+        Op::PutUser(one) => {
             let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
             return Some((change(one.revision == 0, one.user.is_none(), acts), "", one.name.clone()));
         }
-        Verb::PutNamespace(one) => {
+        Op::PutNamespace(one) => {
             let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
             return Some((change(one.revision == 0, one.quotas.is_none(), acts), "", one.name.clone()));
         }
-        Verb::Note(one) => return Some((one.act(), "", one.subject.clone())),
+        Op::RecordAudit(one) => return Some((one.act(), "", one.subject.clone())),
         // The daily work of clients.
-        Verb::OpenProducer(_)
-        | Verb::CloseProducer(_)
-        | Verb::Publish(_)
-        | Verb::Attach(_)
-        | Verb::Credit(_)
-        | Verb::Detach(_)
-        | Verb::Settle(_)
-        | Verb::Transact(_) => return None,
+        Op::OpenProducer(_)
+        | Op::CloseProducer(_)
+        | Op::Publish(_)
+        | Op::Attach(_)
+        | Op::Credit(_)
+        | Op::Detach(_)
+        | Op::Settle(_)
+        | Op::Transact(_) => return None,
         // The leader's own. Where somebody has asked for it, a note records that.
-        Verb::Tick(_) | Verb::GiveNodeIds(_) | Verb::RaiseVersion(_) | Verb::BeginEpoch(_) => return None,
+        Op::Tick(_) | Op::GiveNodeIds(_) | Op::RaiseVersion(_) | Op::BeginEpoch(_) => return None,
     };
     Some((act, if namespace.is_empty() { "default" } else { namespace }, subject))
 }
@@ -68,10 +68,10 @@ fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Ac
 
 /// What is to be recorded of a command, once its outcome is known. Of an unlawful one nothing is: what it
 /// names may be of any length.
-pub(crate) fn begin(by: Option<By>, verb: &Verb) -> Option<Recorded> {
-    let (by, (act, namespace, subject)) = (by?, act_of(verb)?);
-    lawful(verb).ok()?;
-    let done = !matches!(verb, Verb::Note(Note { done: false, .. }));
+pub(crate) fn begin(by: Option<Actor>, op: &Op) -> Option<Recorded> {
+    let (by, (act, namespace, subject)) = (by?, act_of(op)?);
+    validate(op).ok()?;
+    let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
     Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
 }
 

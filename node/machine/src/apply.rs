@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use crate::command::{Caller, Command, Verb};
+use crate::command::{Caller, Command, Op};
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::limits::ENTRY_ROWS;
@@ -15,7 +15,7 @@ use crate::tables::time;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
-use crate::{acts, lawful, ops};
+use crate::{acts, ops, validate};
 
 /// What an entry brought about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,12 +68,12 @@ fn within<S: Store>(
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     // Each command has a verb, or the batch could not have been read.
-    for Command { verb, caller, by } in batch.commands {
-        let Some(verb) = verb else { continue };
-        let act = acts::begin(by, &verb);
+    for Command { op, caller, by } in batch.commands {
+        let Some(op) = op else { continue };
+        let act = acts::begin(by, &op);
         tx.caller = caller.map_or(0, |caller| caller.user);
         let outcome = match is_permitted(&mut tx, caller)? {
-            true => carry_out(&mut tx, verb)?,
+            true => carry_out(&mut tx, op)?,
             false => Err(Refusal::AccessChanged),
         };
         if let Some(act) = act {
@@ -110,37 +110,37 @@ fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     Ok(Applied { replies, effects, next_deadline_ms, version: None, steps, rows: 0 })
 }
 
-fn carry_out<S: Store>(tx: &mut Tx<'_, S>, verb: Verb) -> Result<Outcome, StoreError> {
-    if let Err(refusal) = lawful(&verb) {
+fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
+    if let Err(refusal) = validate(&op) {
         return Ok(Err(refusal));
     }
-    let done = match verb {
-        Verb::CreateQueue(command) => ops::create_queue(tx, &command),
-        Verb::DeleteQueue(command) => ops::delete_queue(tx, &command),
-        Verb::OpenProducer(command) => ops::open_producer(tx, &command),
-        Verb::CloseProducer(command) => ops::close_producer(tx, command),
-        Verb::Publish(command) => ops::publish(tx, command),
-        Verb::Attach(command) => ops::attach(tx, command),
-        Verb::Credit(command) => ops::credit(tx, command),
-        Verb::Detach(command) => ops::detach(tx, command),
-        Verb::Settle(command) => ops::settle(tx, &command),
-        Verb::Tick(_) => ops::tick(tx),
-        Verb::GiveNodeIds(command) => ops::give_node_ids(tx, command),
-        Verb::RaiseVersion(command) => ops::raise_version(tx, command),
-        Verb::UpdateQueue(command) => ops::update_queue(tx, &command),
-        Verb::Purge(command) => ops::purge(tx, &command),
-        Verb::CreateSub(command) => ops::create_sub(tx, &command),
-        Verb::UpdateSub(command) => ops::update_sub(tx, &command),
-        Verb::DeleteSub(command) => ops::delete_sub(tx, &command),
-        Verb::Pause(command) => ops::pause(tx, &command),
-        Verb::Seek(command) => ops::seek(tx, &command),
-        Verb::Reschedule(command) => ops::reschedule(tx, &command),
-        Verb::Unpark(command) => ops::unpark(tx, &command),
-        Verb::Transact(command) => ops::transact(tx, &command),
-        Verb::PutUser(command) => ops::put_user(tx, command),
-        Verb::PutNamespace(command) => ops::put_namespace(tx, &command),
-        Verb::Note(_) => Ok(crate::reply::Reply::Done), // it is recorded like every act, and that is all
-        Verb::BeginEpoch(command) => ops::begin_epoch(tx, command),
+    let done = match op {
+        Op::CreateQueue(command) => ops::create_queue(tx, &command),
+        Op::DeleteQueue(command) => ops::delete_queue(tx, &command),
+        Op::OpenProducer(command) => ops::open_producer(tx, &command),
+        Op::CloseProducer(command) => ops::close_producer(tx, command),
+        Op::Publish(command) => ops::publish(tx, command),
+        Op::Attach(command) => ops::attach(tx, command),
+        Op::Credit(command) => ops::credit(tx, command),
+        Op::Detach(command) => ops::detach(tx, command),
+        Op::Settle(command) => ops::settle(tx, &command),
+        Op::Tick(_) => ops::tick(tx),
+        Op::GiveNodeIds(command) => ops::give_node_ids(tx, command),
+        Op::RaiseVersion(command) => ops::raise_version(tx, command),
+        Op::UpdateQueue(command) => ops::update_queue(tx, &command),
+        Op::Purge(command) => ops::purge(tx, &command),
+        Op::CreateSub(command) => ops::create_sub(tx, &command),
+        Op::UpdateSub(command) => ops::update_sub(tx, &command),
+        Op::DeleteSub(command) => ops::delete_sub(tx, &command),
+        Op::Pause(command) => ops::pause(tx, &command),
+        Op::Seek(command) => ops::seek(tx, &command),
+        Op::Reschedule(command) => ops::reschedule(tx, &command),
+        Op::Unpark(command) => ops::unpark(tx, &command),
+        Op::Transact(command) => ops::transact(tx, &command),
+        Op::PutUser(command) => ops::put_user(tx, command),
+        Op::PutNamespace(command) => ops::put_namespace(tx, &command),
+        Op::RecordAudit(_) => Ok(crate::reply::Reply::Done), // it is recorded like every act, and that is all
+        Op::BeginEpoch(command) => ops::begin_epoch(tx, command),
     };
     match done {
         Ok(reply) => Ok(Ok(reply)),

@@ -14,7 +14,7 @@
 //! messages is one run. No path from publish to acknowledgement does work for each message, unless the
 //! message asks for it with a key, a time or a priority.
 //!
-//! Where to look: [`tables`] is the schema; [`lawful()`] says what a command may say; `ops/` has one file for
+//! Where to look: [`tables`] is the schema; [`validate()`] says what a command may say; `ops/` has one file for
 //! each verb; `subs/` is what happens to messages inside a subscription; [`read`] has the questions;
 //! [`check`] states every invariant.
 
@@ -25,16 +25,14 @@ pub mod command;
 pub mod digest;
 pub mod effect;
 mod error;
-mod foresee;
-mod former;
 mod ids;
-mod lawful;
 pub mod limits;
 mod lookup;
 pub mod memory;
 pub mod message;
 mod names;
 mod ops;
+mod precheck;
 mod quotas;
 pub mod read;
 mod refusal;
@@ -45,18 +43,20 @@ mod slots;
 pub mod store;
 mod subs;
 pub mod tables;
+mod tombstone;
 mod tx;
 mod undo;
+mod validate;
 pub mod versions;
 pub mod weight;
 pub mod work;
 
 pub use acts::act_of;
 pub use apply::{Applied, apply, apply_as, apply_within};
-pub use foresee::{foresee, is_limited};
-pub use lawful::{admit, lawful};
 pub use memory::MemoryStore;
 pub use names::check_name;
+pub use precheck::{is_limited, precheck};
+pub use validate::{admit, validate};
 pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of

@@ -7,7 +7,7 @@ pub use quorate_terms::limits::*;
 pub const KEY_BYTES_MAX: usize = 255;
 
 /// Names of deleted queues in a namespace, of which each is remembered by itself; see `former.rs`.
-pub const FORMER_NAMES_MAX: u64 = 100_000;
+pub const TOMBSTONES_MAX: u64 = 100_000;
 
 /// Rows that one entry touches before it leaves what it may leave to the next: some 4 to 8 ms of one core.
 /// What it has begun by then it goes through with.

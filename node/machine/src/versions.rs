@@ -17,7 +17,7 @@ use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::FORMAT_VERSION;
-use crate::command::{Batch, Verb};
+use crate::command::{Batch, Op};
 use crate::store::{Read, StoreError};
 use crate::tables::{key, row};
 
@@ -88,7 +88,7 @@ pub enum Unreadable {
     Undecodable(String),
     /// A command has no verb that the program knows.
     #[error("command {nth} of it has no verb that this program knows")]
-    UnknownVerb {
+    UnknownOp {
         /// Counted from 0.
         nth: usize,
     },
@@ -138,9 +138,9 @@ pub(crate) fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadabl
         return Err(Unreadable::Version { found, reads: versions });
     }
     for (nth, command) in batch.commands.iter().enumerate() {
-        match &command.verb {
-            None => return Err(Unreadable::UnknownVerb { nth }),
-            Some(Verb::RaiseVersion(raise)) if raise.to > versions.reads_to => {
+        match &command.op {
+            None => return Err(Unreadable::UnknownOp { nth }),
+            Some(Op::RaiseVersion(raise)) if raise.to > versions.reads_to => {
                 return Err(Unreadable::Raised { to: raise.to, reads: versions });
             }
             Some(_) => {}

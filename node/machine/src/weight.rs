@@ -4,7 +4,7 @@
 //! A weight counts rows, as [`crate::limits::ENTRY_ROWS`] does. What an entry leaves to the next when it is
 //! full (looks, leases, what is due) weighs nothing here: only what a command has to go through with.
 
-use crate::command::{Outcome, SettleRange, Transact, Verb};
+use crate::command::{Op, Outcome, SettleRange, Transact};
 use crate::limits::ENTRY_ROWS;
 use crate::message::{EXPIRES, IDENTIFIED};
 use crate::work::rows_per_message;
@@ -23,35 +23,35 @@ const REQUIRE_ROWS: u64 = 4;
 const RANGE_ROWS: u64 = 16;
 
 /// Rows that carrying out a command touches at most, or as near to that as it can be known.
-pub fn weight(verb: &Verb) -> u64 {
+pub fn weight(op: &Op) -> u64 {
     COMMAND_ROWS
-        + match verb {
-            Verb::Publish(command) => batch(command.lengths.len(), command.attributes),
-            Verb::Settle(command) => command.ranges.iter().map(range).sum(),
-            Verb::Transact(command) => transaction(command),
+        + match op {
+            Op::Publish(command) => batch(command.lengths.len(), command.attributes),
+            Op::Settle(command) => command.ranges.iter().map(range).sum(),
+            Op::Transact(command) => transaction(command),
             // They do what an entry has room for, and little more.
-            Verb::Tick(_)
-            | Verb::Seek(_)
-            | Verb::CreateSub(_)
-            | Verb::UpdateQueue(_)
-            | Verb::Unpark(_)
-            | Verb::Detach(_) => ENTRY_ROWS / 4,
+            Op::Tick(_)
+            | Op::Seek(_)
+            | Op::CreateSub(_)
+            | Op::UpdateQueue(_)
+            | Op::Unpark(_)
+            | Op::Detach(_) => ENTRY_ROWS / 4,
             // They go through the subscriptions of a queue.
-            Verb::Purge(_) | Verb::DeleteQueue(_) | Verb::DeleteSub(_) => ENTRY_ROWS,
-            Verb::CreateQueue(_)
-            | Verb::OpenProducer(_)
-            | Verb::CloseProducer(_)
-            | Verb::Attach(_)
-            | Verb::Credit(_)
-            | Verb::GiveNodeIds(_)
-            | Verb::RaiseVersion(_)
-            | Verb::UpdateSub(_)
-            | Verb::Pause(_)
-            | Verb::PutUser(_)
-            | Verb::PutNamespace(_)
-            | Verb::Note(_)
-            | Verb::BeginEpoch(_)
-            | Verb::Reschedule(_) => COMMAND_ROWS,
+            Op::Purge(_) | Op::DeleteQueue(_) | Op::DeleteSub(_) => ENTRY_ROWS,
+            Op::CreateQueue(_)
+            | Op::OpenProducer(_)
+            | Op::CloseProducer(_)
+            | Op::Attach(_)
+            | Op::Credit(_)
+            | Op::GiveNodeIds(_)
+            | Op::RaiseVersion(_)
+            | Op::UpdateSub(_)
+            | Op::Pause(_)
+            | Op::PutUser(_)
+            | Op::PutNamespace(_)
+            | Op::RecordAudit(_)
+            | Op::BeginEpoch(_)
+            | Op::Reschedule(_) => COMMAND_ROWS,
         }
 }
 
@@ -92,17 +92,17 @@ mod tests {
 
     #[test]
     fn what_is_plain_weighs_little_and_what_names_many_messages_weighs_much() {
-        let plain = Verb::Publish(Publish { lengths: vec![100; 4096], ..Publish::default() });
+        let plain = Op::Publish(Publish { lengths: vec![100; 4096], ..Publish::default() });
         let with_ids =
-            Verb::Publish(Publish { lengths: vec![100; 4096], attributes: IDENTIFIED, ..Publish::default() });
+            Op::Publish(Publish { lengths: vec![100; 4096], attributes: IDENTIFIED, ..Publish::default() });
         assert!(1024 * weight(&plain) <= ENTRY_WEIGHT, "an entry may be full of plain publishes");
         assert!(weight(&with_ids) > 100 * weight(&plain));
         let settle = |outcome: Outcome, count| {
             let range = SettleRange { count, outcome: outcome.into(), ..SettleRange::default() };
-            weight(&Verb::Settle(Settle { ranges: vec![range], ..Settle::default() }))
+            weight(&Op::Settle(Settle { ranges: vec![range], ..Settle::default() }))
         };
         assert!(settle(Outcome::Retry, 100) > settle(Outcome::Ack, 100));
         assert!(settle(Outcome::Ack, 500) < ENTRY_WEIGHT);
-        assert!(4 * weight(&Verb::Tick(Tick {})) < ENTRY_WEIGHT);
+        assert!(4 * weight(&Op::Tick(Tick {})) < ENTRY_WEIGHT);
     }
 }

@@ -97,9 +97,9 @@ impl Arriving {
     }
 
     /// Frees the room of a part without a stream: when nobody will resume it, or at once if room is short.
-    pub fn expire(&self, is_short_of_room: bool) {
+    pub fn expire(&self, is_low_on_space: bool) {
         if let Ok(mut part) = self.0.try_lock() {
-            let is_due = |part: &Part| is_short_of_room || part.grown_at.elapsed() > 2 * RESUME_WITHIN;
+            let is_due = |part: &Part| is_low_on_space || part.grown_at.elapsed() > 2 * RESUME_WITHIN;
             part.take_if(|part| part.stream.strong_count() == 0 && is_due(part));
         }
     }

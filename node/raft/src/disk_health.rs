@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
-use quorate_storage::Room;
+use quorate_storage::FreeSpace;
 use quorate_storage::log::ShardLog;
 use quorate_storage::state::State;
 use tokio::time::Instant;
 
-use crate::standing::Report;
+use crate::disk_policy::Report;
 
 /// What a node knows of its own disk, and was told of leading.
 pub struct Health {
@@ -86,7 +86,7 @@ impl Health {
             progress.note_chores(self.log.chores());
             progress.look(durable, last, self.silent_after, Instant::now())
         };
-        let Room { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
+        let FreeSpace { free_bytes, reserve_bytes, waiting, .. } = self.log.room().tighter(self.state.room());
         let (drained, last_index) = (self.is_drained(), last.unwrap_or(0));
         Report { free_bytes, reserve_bytes, waiting, stalled, drained, ahead_ms: 0, last_index }
     }

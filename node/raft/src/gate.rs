@@ -9,7 +9,7 @@ use quorate_machine::Versions;
 use quorate_machine::versions::{FIRST, of_entry};
 use quorate_proto::peer::v1 as wire;
 
-use crate::ending::{End, Ending};
+use crate::fatal::{End, Fatal};
 use crate::types::{Entry, Unreadable, entry_from_wire};
 
 /// See the module. Clones share it.
@@ -51,7 +51,7 @@ impl Gate {
 
     /// Ends the replica: its program cannot read `what`.
     pub(crate) fn cannot_read(&self, what: impl fmt::Display, why: impl fmt::Display) {
-        self.0.end.because(Ending::Unreadable { what: what.to_string(), why: why.to_string() });
+        self.0.end.because(Fatal::Unreadable { what: what.to_string(), why: why.to_string() });
     }
 
     /// Whether the program reads a version that the cluster writes, as a member or a snapshot says; ends the
@@ -90,7 +90,7 @@ impl Gate {
     pub(crate) fn stored<T>(&self, result: Result<T, quorate_storage::Error>) -> std::io::Result<T> {
         result.map_err(|e| {
             if e.is_loss() {
-                self.end().because(Ending::Damaged(e.clone()));
+                self.end().because(Fatal::Damaged(e.clone()));
             }
             std::io::Error::other(e)
         })

@@ -12,10 +12,10 @@ use std::time::Duration;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
+use crate::disk_policy::{Level, Report, Voters};
 use crate::leadership::Leadership;
 use crate::replica::Replica;
 use crate::reports::{Short, Shortage};
-use crate::standing::{Level, Report, Voters};
 
 /// How often a node looks at itself.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);

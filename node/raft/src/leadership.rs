@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use openraft::ServerState;
-use openraft::errors::Fatal;
+use openraft::errors::Fatal as RaftFatal;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::ending::{End, Ending};
+use crate::fatal::{End, Fatal};
 use crate::meters::Meters;
 use crate::state_machine::Raft;
 
@@ -77,9 +77,9 @@ pub(crate) async fn watch(
         if stopped {
             told.send_replace(Leadership::default());
             if let Err(why) = &raft.metrics().borrow_watched().running_state
-                && !matches!(why, Fatal::Stopped)
+                && !matches!(why, RaftFatal::Stopped)
             {
-                end.because(Ending::Failed(why.to_string()));
+                end.because(Fatal::Failed(why.to_string()));
             }
             return;
         }

@@ -5,19 +5,20 @@
 //! `quorate-storage` ([`log_store`], [`state_machine`]), towards the other nodes the peer API of
 //! `quorate-proto` ([`network`] out, [`service`] in, [`snapshot`] both ways).
 
-mod account;
 mod addresses;
-mod agreement;
 mod arriving;
 mod clocks;
+mod digest_check;
 mod disk_health;
-mod ending;
+mod disk_policy;
 mod error;
 mod failover;
+mod fatal;
 mod formation;
 mod gate;
 mod health;
 mod hex;
+mod inflight_snapshots;
 mod joining;
 mod leadership;
 mod log_store;
@@ -34,20 +35,19 @@ mod retention;
 pub mod service;
 mod settings;
 mod snapshot;
-mod standing;
 mod state_machine;
+mod status;
 mod throttle;
 pub mod transport;
 pub mod types;
 mod unanswered;
-mod under_way;
 mod upkeep;
 
-pub use account::{ReplicaStatus, ask_for_account, ask_to_drain, ask_to_recover};
 pub use addresses::Place;
 pub use clocks::AgreedTime;
-pub use ending::{End, Ending};
+pub use disk_policy::{LAG_ENTRIES_MAX, Report};
 pub use error::Error;
+pub use fatal::{End, Fatal};
 pub use formation::{Formation, FormationError, Founding};
 pub use gate::Gate;
 pub use hex::hex;
@@ -60,7 +60,7 @@ pub use recover::{Survivor, go_on_alone, known_as, membership_of};
 pub use replica::{Follower, HAND_OVER_TIMEOUT, NotDone, Parts, Replica};
 pub use reports::{Short, Shortage};
 pub use settings::Settings;
-pub use standing::{LAG_ENTRIES_MAX, Report};
 pub use state_machine::{Applied, SnapshotData, StateMachine};
+pub use status::{ReplicaStatus, ask_to_drain, ask_to_recover, fetch_status};
 pub use throttle::Throttle;
 pub use upkeep::{SoFar, Upkeep, Work, ask_for_upkeep};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_terms::spread::Meter;
+use quorate_terms::histogram::Meter;
 
 /// Counts entries, snapshots and changes of leadership.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 //! One long append stream for each follower, a connection of its own for heartbeats and votes so that bulk
 //! data cannot delay them, another for snapshots.
 
+mod abort_on_drop;
 mod greeting;
-mod leash;
 mod notices;
 mod problem;
 mod send_snapshot;
@@ -36,29 +36,29 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use abort_on_drop::abortable;
 use greeting::Greeting;
-use leash::leashed;
 use notices::with_next_entries;
 use problem::Problem;
 use streams::{StreamItem, is_of_purged, message_bytes, until_deposed, until_reset};
 use wire_form::{answer_from_wire, append_to_wire, incomplete, rpc_error};
 
 use crate::addresses::Addresses;
-use crate::agreement::{self, Comparison};
 use crate::clocks::Clocks;
-use crate::ending::Ending;
+use crate::digest_check::{self, Comparison};
+use crate::disk_policy::Report;
+use crate::fatal::Fatal;
 use crate::gate::Gate;
+use crate::inflight_snapshots::InflightSnapshots;
 use crate::meters::Meters;
 use crate::peers::{self, Confirmed, Me};
 use crate::reports::{Reports, ahead, report_from_wire};
 use crate::resets::Resets;
-use crate::standing::Report;
 use crate::state_machine::SnapshotData;
 use crate::transport::Transport;
 use crate::types::{
     Peer, Types, log_id_from_wire, log_id_to_wire, members_from_bytes, vote_from_wire, vote_to_wire,
 };
-use crate::under_way::UnderWay;
 
 /// A restarted follower is tried again this often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -70,7 +70,7 @@ const SNAPSHOT_RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const STUCK_LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// For so long it is waited for; then openraft is told that it cannot be reached, so that its part of the log
 /// may go.
-const STUCK_PATIENCE: Duration = Duration::from_secs(1);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes the connections of one shard to its other replicas.
 pub struct Network {
@@ -97,7 +97,7 @@ pub struct Network {
     /// Longest message that a peer takes, in bytes.
     pub peer_message_bytes_max: usize,
     /// The snapshots that are being sent.
-    pub under_way: Arc<UnderWay>,
+    pub under_way: Arc<InflightSnapshots>,
     /// What followers say of their disks.
     pub reports: Arc<Reports>,
     /// Ends streams that hold the log.
@@ -119,7 +119,7 @@ pub struct Network {
 impl Network {
     /// Adds to a heartbeat what a follower is asked and told of its state.
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
-        request.checkpoint = self.comparison.question(agreement::now(&self.state)).map(Into::into);
+        request.checkpoint = self.comparison.question(digest_check::now(&self.state)).map(Into::into);
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
 
@@ -139,7 +139,7 @@ impl Network {
 
     /// Compares what a follower answered.
     fn compare(&self, target: u64, answer: &wire::AppendResponse) {
-        let Some(checkpoint) = agreement::from_wire(answer.checkpoint.as_ref()) else { return };
+        let Some(checkpoint) = digest_check::from_wire(answer.checkpoint.as_ref()) else { return };
         let voters = || {
             let members = members_from_bytes(&self.state.applied().membership).unwrap_or_default();
             members.membership().voter_ids().collect()
@@ -216,7 +216,7 @@ impl Network {
             return true;
         }
         let index = request.entries.first().map_or(0, |entry| entry.log_id.index);
-        self.gate.end().because(Ending::TooLarge { index, bytes, limit, peer: peer.to_owned() });
+        self.gate.end().because(Fatal::TooLarge { index, bytes, limit, peer: peer.to_owned() });
         false
     }
 }
@@ -322,7 +322,7 @@ impl Connection {
         };
         let (target, shard) = (self.target, self.shared.shard);
         let shared = self.shared.clone();
-        if tokio::time::timeout(STUCK_PATIENCE, self.until_sent_entries()).await.is_err() {
+        if tokio::time::timeout(STUCK_TIMEOUT, self.until_sent_entries()).await.is_err() {
             return Err(RPCError::Unreachable(self.takes_nothing()));
         }
         if !self.greeting.is_fresh() {
@@ -336,7 +336,7 @@ impl Connection {
         let input = input.take_while(move |request| futures::future::ready(!is_of_purged(request, &log)));
         let (ends, name) = (shared.clone(), self.peer.name.clone());
         let input = input.take_while(move |request| futures::future::ready(ends.can_send(request, &name)));
-        let (requests, leash) = leashed(input.map(move |request| append_to_wire(request, route.take())));
+        let (requests, guard) = abortable(input.map(move |request| append_to_wire(request, route.take())));
         let answers = self.client.append(requests).await.map_err(|s| rpc_error(&s))?.into_inner();
         if !self.greeting.is_of_this_connection() {
             return Err(incomplete("a stream on another connection than its hello"));
@@ -352,7 +352,7 @@ impl Connection {
             }
             Ok(result)
         });
-        Ok(until_reset(leash.held_by(answers), shared.resets.asked(target)).boxed())
+        Ok(until_reset(guard.held_by(answers), shared.resets.asked(target)).boxed())
     }
 }
 

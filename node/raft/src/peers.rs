@@ -34,7 +34,7 @@ const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_
 /// Deadline of a hello, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that is opening its log is asked again for so long, and this often: it needs entries to be ready.
-const START_PATIENCE: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_millis(200);
 const START_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What an entry takes in a message besides its payload, in bytes.
@@ -124,7 +124,7 @@ pub(crate) fn client_of(
 
 /// What a node says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct NodeStatus {
     /// Its id; 0 while it is new.
     pub node_id: u64,
     /// Its name.
@@ -147,7 +147,7 @@ pub struct Account {
 ///
 /// # Errors
 /// Why there was no answer.
-pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<Account, String> {
+pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<NodeStatus, String> {
     let answer = greet(transport, addr, me.hello(0)).await?;
     let is_ours = answer.cluster_id == me.cluster_id[..];
     let removed = answer.removed && is_ours;
@@ -156,7 +156,7 @@ pub async fn ask(transport: &Arc<dyn Transport>, me: &Me, addr: &str) -> Result<
     let members = answer.members.into_iter().filter(|_| is_ours).map(|member| member.peer_addr).collect();
     let tail = answer.tails.into_iter().find_map(|tail| tail.last).map_or((0, 0), |id| (id.term, id.index));
     let (node_id, name, incarnation) = (answer.node_id, answer.name, answer.incarnation);
-    Ok(Account { node_id, name, incarnation, versions, removed, place, members, tail })
+    Ok(NodeStatus { node_id, name, incarnation, versions, removed, place, members, tail })
 }
 
 /// The answer to a greeting on a new connection, or why there was none.
@@ -269,7 +269,7 @@ pub async fn hello(
         // The second counts.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
-    let starts_until = tokio::time::Instant::now() + START_PATIENCE;
+    let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {
         let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
             .await

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use openraft::Membership;
-use quorate_machine::command::{Batch, BeginEpoch, By, Command, GiveNodeIds, Note, Verb};
+use quorate_machine::command::{Actor, Batch, BeginEpoch, Command, GiveNodeIds, Op, RecordAudit};
 use quorate_machine::read;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::log::{LogId, ShardLog, Vote};
@@ -31,7 +31,7 @@ pub struct Survivor {
     /// What the membership is to say of it.
     pub peer: Peer,
     /// What the record of acts is to say.
-    pub note: Note,
+    pub note: RecordAudit,
     /// Its wall clock, in milliseconds since 1970.
     pub wall_ms: u64,
 }
@@ -86,9 +86,9 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
     let numbers_from = if planted(Bug::LostNumbersReused) { 1 } else { numbers_from };
     let commands = vec![
-        Verb::BeginEpoch(BeginEpoch { numbers_from }).into(),
-        Command { by: Some(By::default()), ..Verb::Note(survivor.note.clone()).into() },
-        Verb::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX }).into(),
+        Op::BeginEpoch(BeginEpoch { numbers_from }).into(),
+        Command { by: Some(Actor::default()), ..Op::RecordAudit(survivor.note.clone()).into() },
+        Op::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX }).into(),
     ];
     let format_version = read::active_version(&rows).map_err(stopped)?;
     Ok(Batch { format_version, ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands) })

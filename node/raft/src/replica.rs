@@ -25,12 +25,13 @@ use tokio::task::JoinHandle;
 pub use status::Follower;
 
 use crate::addresses::Addresses;
-use crate::agreement::Checkpoints;
 use crate::arriving::Arriving;
+use crate::digest_check::Checkpoints;
 use crate::disk_health::Health;
-use crate::ending::Ending;
 use crate::error::Error;
+use crate::fatal::Fatal;
 use crate::gate::Gate;
+use crate::inflight_snapshots::InflightSnapshots;
 use crate::leadership::Leadership;
 use crate::meters::Meters;
 use crate::network::Network;
@@ -41,7 +42,6 @@ use crate::settings::Settings;
 use crate::state_machine::{Applied, Raft};
 use crate::transport::Transport;
 use crate::types::{Commands, Done, LeaderId, Peer, WriteResult};
-use crate::under_way::UnderWay;
 
 /// How long a leader that stops, or is to be removed, waits for another to take over.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -117,7 +117,7 @@ struct Inner {
     /// Why new bytes are refused.
     refusal: watch::Sender<Option<Shortage>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    under_way: Arc<UnderWay>,
+    under_way: Arc<InflightSnapshots>,
     arriving: Arriving,
     upkeep: watch::Sender<crate::upkeep::Last>,
     upkeep_asked_at: Mutex<tokio::time::Instant>,
@@ -217,19 +217,19 @@ impl Replica {
     }
 
     /// Returns why the process must end rather than stay without the replica, if it ever must.
-    pub async fn ended(&self) -> Ending {
+    pub async fn ended(&self) -> Fatal {
         self.0.gate.end().reached().await
     }
 
     /// A majority has decided that this node is no member any more.
     pub fn end_as_removed(&self) {
         let Me { name, node_id, .. } = &self.0.me;
-        self.0.gate.end().because(Ending::Removed { name: name.clone(), id: *node_id });
+        self.0.gate.end().because(Fatal::Removed { name: name.clone(), id: *node_id });
     }
 
     /// Most of the others are lost, and this node is to go on without them.
     pub fn end_to_recover(&self) {
-        self.0.gate.end().because(Ending::Recovers { name: self.0.me.name.clone() });
+        self.0.gate.end().because(Fatal::Recovers { name: self.0.me.name.clone() });
     }
 
     /// The version that is active in what was applied here.
@@ -364,7 +364,7 @@ impl Replica {
 
     /// Index of the last entry of the oldest snapshot that this node is sending: whoever gets it needs what
     /// follows.
-    pub fn snapshots_under_way(&self) -> Option<u64> {
+    pub fn inflight_snapshots(&self) -> Option<u64> {
         self.0.under_way.oldest()
     }
 }

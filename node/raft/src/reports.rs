@@ -12,7 +12,7 @@ use quorate_proto::peer::v1 as wire;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::standing::{Level, Report};
+use crate::disk_policy::{Level, Report};
 use crate::types::Vote;
 
 /// The last report of each peer.
@@ -21,7 +21,7 @@ pub struct Reports {
     by_peer: Mutex<BTreeMap<u64, (Instant, Report)>>,
     /// Counts reports that say something else than the one before of the same peer.
     news: watch::Sender<u64>,
-    /// Who is sent nothing more for now, see [`crate::standing::Voters::spared`].
+    /// Who is sent nothing more for now, see [`crate::disk_policy::Voters::spared`].
     spared: Mutex<BTreeSet<u64>>,
 }
 

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 const SHORT_OF_ROOM_BYTES_MAX: u64 = 4 << 20;
 
 /// While a snapshot is on its way, the log may have so many times its bound.
-const UNDER_WAY_FACTOR: u64 = 4;
+const INFLIGHT_FACTOR: u64 = 4;
 
 /// A follower that is sent no entries is given a snapshot once in this time.
 const SPARED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ pub async fn run(replica: Replica) {
     }
 }
 
-/// Followers that are sent no entries, being nearly full, see [`crate::standing::Voters::spared`]. What would
+/// Followers that are sent no entries, being nearly full, see [`crate::disk_policy::Voters::spared`]. What would
 /// make room there may lie behind more entries than it can hold: a snapshot has no such entries. It is
 /// offered where the log lacks what the follower lacks, and taken if it fits.
 #[derive(Default)]
@@ -134,9 +134,9 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
         return Ok(None);
     };
     let quota = log.quota();
-    let short_of_room = to_the_tip || quota.used_bytes > quota.limit_bytes / 2;
+    let low_on_space = to_the_tip || quota.used_bytes > quota.limit_bytes / 2;
     let mostly_useless = bytes > bytes_max + 2 * state.bytes_in_log();
-    if short_of_room {
+    if low_on_space {
         state.bring_in(upto).await.map_err(stopped)?;
     } else if mostly_useless && let Some(half) = log.index_leaving(bytes / 2) {
         state.bring_in(half.index).await.map_err(stopped)?;
@@ -145,7 +145,7 @@ async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<
         Some(free) if free >= log.first() => free,
         _ => return Ok(None),
     });
-    upto = upto.min(kept_for_snapshots(replica.snapshots_under_way(), bytes, bytes_max));
+    upto = upto.min(kept_for_snapshots(replica.inflight_snapshots(), bytes, bytes_max));
     if upto < log.first() {
         return Ok(None);
     }
@@ -179,7 +179,7 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
 /// Up to where the log may go in view of the snapshots that are being sent: what follows them is needed soon.
 /// But one that takes for ever does not let the log grow for ever.
 fn kept_for_snapshots(under_way: Option<u64>, bytes: u64, bytes_max: u64) -> u64 {
-    under_way.filter(|_| bytes <= bytes_max.saturating_mul(UNDER_WAY_FACTOR)).unwrap_or(u64::MAX)
+    under_way.filter(|_| bytes <= bytes_max.saturating_mul(INFLIGHT_FACTOR)).unwrap_or(u64::MAX)
 }
 
 /// Has openraft take a snapshot, which is a flush of the state, and forget the log before it.
@@ -203,7 +203,7 @@ mod tests {
         let bound = 1 << 20;
         assert_eq!(kept_for_snapshots(None, 2 * bound, bound), u64::MAX);
         assert_eq!(kept_for_snapshots(Some(70), 2 * bound, bound), 70);
-        assert_eq!(kept_for_snapshots(Some(70), UNDER_WAY_FACTOR * bound, bound), 70);
-        assert_eq!(kept_for_snapshots(Some(70), UNDER_WAY_FACTOR * bound + 1, bound), u64::MAX);
+        assert_eq!(kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound, bound), 70);
+        assert_eq!(kept_for_snapshots(Some(70), INFLIGHT_FACTOR * bound + 1, bound), u64::MAX);
     }
 }

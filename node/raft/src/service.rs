@@ -1,8 +1,8 @@
 //! The incoming half: the peer API, which checks who is speaking and hands over to the shard's replica.
 
-mod brake;
 mod convert;
 mod in_batches;
+mod low_disk_pause;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -33,10 +33,10 @@ use crate::replica::Replica;
 use crate::reports::report_to_wire;
 use crate::state_machine::Raft;
 use crate::types::{LogId, Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
-use crate::{agreement, snapshot, unanswered};
-use brake::Brake;
+use crate::{digest_check, snapshot, unanswered};
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
 use in_batches::InBatches;
+use low_disk_pause::LowDiskPause;
 
 /// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
 /// so, which is how a cluster forms.
@@ -321,8 +321,8 @@ impl Peer for PeerApi {
         }
         let gate = replica.gate().clone();
         let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
-        let brake = Brake::new(replica.clone());
-        brake.pass(first.encoded_len()).await;
+        let pause = LowDiskPause::new(replica.clone());
+        pause.pass(first.encoded_len()).await;
         taken.take(first.encoded_len()).await;
         let first = append_request(first, &gate)?;
         replica.heard().note(&first.vote);
@@ -331,12 +331,12 @@ impl Peer for PeerApi {
         // taken stays with the leader, or on its way here.
         let rest = requests
             .then(move |request| {
-                let (log, gate, taken, brake) = (log.clone(), gate.clone(), taken.clone(), brake.clone());
+                let (log, gate, taken, pause) = (log.clone(), gate.clone(), taken.clone(), pause.clone());
                 async move {
                     let request = request?;
                     let bytes = request.encoded_len();
                     log.ready().await;
-                    brake.pass(bytes).await;
+                    pause.pass(bytes).await;
                     match taken.take(bytes).await {
                         true => append_request(request, &gate),
                         false => Err(Status::cancelled("the leader is not there any more")),
@@ -369,8 +369,8 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::AppendResponse>, Status> {
         let mut request = request.into_inner();
         let replica = self.replica(request.route.take())?;
-        let asked = agreement::from_wire(request.checkpoint.as_ref());
-        let differs = agreement::from_wire(request.differs.as_ref());
+        let asked = digest_check::from_wire(request.checkpoint.as_ref());
+        let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|e| e.log_id).or(prev);
@@ -396,7 +396,7 @@ impl Peer for PeerApi {
         response.report = Some(report_to_wire(&replica.health().report(), replica.wall_ms()));
         // Only who leads is answered; what it says is for this replica if that has another digest there.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
-            let now = agreement::now(replica.state());
+            let now = digest_check::now(replica.state());
             response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);
             if let Some(why) = differs.and_then(|theirs| replica.checkpoints().against(theirs, now)) {
                 replica.gate().end().because(why);

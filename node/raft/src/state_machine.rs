@@ -18,7 +18,7 @@ use quorate_storage::state::{Arrived, State};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agreement::Checkpoints;
+use crate::digest_check::Checkpoints;
 use crate::gate::Gate;
 use crate::meters::Meters;
 use crate::types::{

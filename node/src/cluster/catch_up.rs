@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
-use quorate_raft::{Replica, ask_for_account};
+use quorate_raft::{Replica, fetch_status};
 
 /// How often this node is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -35,7 +35,7 @@ async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -
         let members = replica.members();
         if let Some(leader) = members.iter().find(|member| Some(member.id) == led.leader) {
             let to = (leader.id, leader.peer_addr.as_str());
-            let account = ask_for_account(transport, me, to, 0, ANSWER_TIMEOUT).await.unwrap_or_default();
+            let account = fetch_status(transport, me, to, 0, ANSWER_TIMEOUT).await.unwrap_or_default();
             // Whoever leads no more does not know how far the others are.
             if let Some(replica) = account.into_iter().find(|replica| replica.role == "leader") {
                 return Some(replica.committed);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_machine::command::{GiveNodeIds, Verb};
+use quorate_machine::command::{GiveNodeIds, Op};
 use quorate_machine::reply::Reply;
 use quorate_raft::service::{Joined, NotJoined};
 use quorate_raft::types::Peer;
@@ -110,7 +110,7 @@ impl Parts {
 
     /// Gives out so many ids and returns the last that was ever given out.
     pub(super) async fn give_ids(&self, above: u64, count: u64) -> Result<u64, NotChanged> {
-        match self.proposer.propose(Verb::GiveNodeIds(GiveNodeIds { above, count })).await {
+        match self.proposer.propose(Op::GiveNodeIds(GiveNodeIds { above, count })).await {
             Ok(Ok(Reply::NodeIdsGiven(id))) => Ok(id),
             Ok(Ok(_)) => Err(NotChanged::Busy("the machine's reply was of another kind".into())),
             Ok(Err(refusal)) => Err(NotChanged::Busy(refusal.to_string())),

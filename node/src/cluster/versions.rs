@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use quorate_machine::Versions;
-use quorate_machine::command::{Batch, Measured, RaiseVersion, Verb};
+use quorate_machine::command::{Batch, Measured, Op, RaiseVersion};
 use quorate_machine::reply::Reply;
 use quorate_raft::{Member, Membership, NotChanged, peers};
 use quorate_simpoint::{Bug, planted};
@@ -34,9 +34,9 @@ impl Parts {
         if to <= active {
             return Ok(active);
         }
-        let verb = Verb::RaiseVersion(RaiseVersion { to });
+        let op = Op::RaiseVersion(RaiseVersion { to });
         let version = self.replica.written_version();
-        let command = [Measured::of(verb).map_err(|refusal| NotChanged::Busy(refusal.to_string()))?];
+        let command = [Measured::of(op).map_err(|refusal| NotChanged::Busy(refusal.to_string()))?];
         let entry = Batch::pack(version, self.time.now_ms(), &command);
         let proposed = self.replica.propose_in(leadership.term, entry);
         let outcome = tokio::time::timeout(RAISE_TIMEOUT, proposed).await;

@@ -61,7 +61,7 @@ fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: &Value) -> fmt::Resu
             metric.encode_counter::<NoLabelSet, _, f64>(number, None)
         }
         Value::Number(number) => metric.encode_gauge(number),
-        Value::Spread(spread) => {
+        Value::Histogram(spread) => {
             metric.encode_histogram::<NoLabelSet>(spread.sum, spread.count, &spread.classes, None)
         }
     }

@@ -1,6 +1,6 @@
 //! Making a node that was stopped for it the only member of its cluster.
 
-use quorate_machine::command::{Act, Note};
+use quorate_machine::command::{Act, RecordAudit};
 use quorate_raft::{Survivor, go_on_alone, known_as};
 use quorate_storage::DataDir;
 
@@ -26,6 +26,6 @@ async fn go_on(node: &Stopped, wall_ms: u64) -> Result<(), StartError> {
     node.catch_up()?;
     let id = node.identity.node_id;
     let peer = known_as(&node.state, id)?;
-    let note = Note { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
+    let note = RecordAudit { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
     Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms }).await?)
 }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use quorate_machine::command::{Act, Batch, Note};
+use quorate_machine::command::{Act, Batch, RecordAudit};
 use quorate_raft::types::Peer;
 use quorate_raft::{Survivor, go_on_alone, hex, membership_of};
 use quorate_storage::DataDir;
@@ -95,7 +95,7 @@ pub(crate) fn restore_into<'a>(
         })?;
         let node = Stopped::open(dir, config, parts).await?;
         // Nobody makes room for a restore: it fails instead.
-        node.lose_patience();
+        node.stop_waiting_for_space();
         let done = fill(&node, parts, backup, later).await;
         node.close().await;
         let restored = done?;
@@ -120,7 +120,7 @@ async fn fill(
         None => (head.last.index, head.time_ms),
     };
     let subject = format!("{}:{index}", hex(&head.cluster_id));
-    let note = Note { act: Act::RestoreCluster.into(), subject, done: true };
+    let note = RecordAudit { act: Act::RestoreCluster.into(), subject, done: true };
     go_on_alone(&node.log, &node.state, Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms() })
         .await?;
     Ok(Restored { identity: node.identity.clone(), backup, index, time_ms })
@@ -151,7 +151,7 @@ async fn install(
     let summary = reader.finish()?;
     let (installer, last) = (installer.expect("a whole backup has a head"), summary.head.last);
     installer.end(summary.rows).await?.install(last, membership_of(NODE_ID, peer.clone(), last)?).await?;
-    node.state.lose_patience();
+    node.state.stop_waiting_for_space();
     node.log.purge(last)?;
     Ok(summary)
 }

@@ -68,9 +68,9 @@ impl Stopped {
     }
 
     /// From now on a write that finds no room fails.
-    pub(super) fn lose_patience(&self) {
-        self.logs.lose_patience();
-        self.state.lose_patience();
+    pub(super) fn stop_waiting_for_space(&self) {
+        self.logs.stop_waiting_for_space();
+        self.state.stop_waiting_for_space();
     }
 
     /// Forgets what was applied in memory, and lets go of the files.

@@ -1,6 +1,6 @@
 //! The record of administrative acts.
 
-use quorate_machine::command::{Act, Note};
+use quorate_machine::command::{Act, RecordAudit};
 use quorate_machine::limits::{NODE_NAME_BYTES_MAX, PAGE_MAX};
 use quorate_machine::read::{self, Acts};
 
@@ -33,7 +33,7 @@ impl Service {
         if subject.len() > NODE_NAME_BYTES_MAX {
             return;
         }
-        let note = Note { act: act.into(), subject: subject.clone(), done };
+        let note = RecordAudit { act: act.into(), subject: subject.clone(), done };
         if let Err(e) = self.propose(context, note).await {
             tracing::warn!(?act, subject, done, "an act is not in the record: {e:?}");
         }

@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock};
 use quorate_machine::limits::REQUEST_BYTES_MAX;
 use quorate_raft::Shortage;
 use quorate_simpoint::{Bug, planted};
-use quorate_storage::space::{Bound, Room as DiskRoom};
+use quorate_storage::space::{Bound, FreeSpace};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::shards::proposal::{Hold, Room};
+use crate::shards::proposal::{Hold, Permit};
 
 use super::error::{CommandError, NoSpace, Overload};
 
@@ -95,7 +95,7 @@ impl Admission {
     ///
     /// # Errors
     /// So much waits already that this would be too much to hold.
-    pub async fn room(&self, bytes: usize) -> Result<Room, CommandError> {
+    pub async fn room(&self, bytes: usize) -> Result<Permit, CommandError> {
         let _waits = self.messages.wait(bytes)?;
         // First, so that what waits for the long ones before it holds nothing that a short one needs.
         let long = match u32::try_from(bytes.min(LONG_BYTES_MAX)) {
@@ -111,7 +111,7 @@ impl Admission {
     ///
     /// # Errors
     /// As [`Self::room`].
-    pub async fn command_room(&self, bytes: usize) -> Result<Room, CommandError> {
+    pub async fn command_permit(&self, bytes: usize) -> Result<Permit, CommandError> {
         let _waits = self.commands.wait(bytes)?;
         Ok(Some(Hold::new(self.commands.take(bytes).await?, bytes)))
     }
@@ -125,13 +125,13 @@ impl Admission {
     /// and has no answer yet counts, with a quarter for the pages around it. A leader whose disk runs short
     /// lets another one lead, and is not to refuse meanwhile what that one would take: half of its reserve is
     /// there for that.
-    pub fn check_space(&self, node: &str, room: DiskRoom) -> Result<(), NoSpace> {
+    pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
         if let Some(why) = self.voters.get().and_then(|refusal| refusal.borrow().clone()) {
             return Err(NoSpace::Voters(why));
         }
         let unanswered = self.messages.taken() as u64;
         let least = match room.bound {
-            Bound::Volume => DiskRoom { reserve_bytes: room.reserve_bytes / 2, ..room },
+            Bound::Volume => FreeSpace { reserve_bytes: room.reserve_bytes / 2, ..room },
             Bound::Quota => room,
         };
         match least.admits(unanswered + unanswered / 4) {
@@ -153,8 +153,12 @@ mod tests {
     #[tokio::test]
     async fn what_is_unanswered_counts_like_what_is_used_and_the_refusal_has_figures() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
-        let room =
-            |free_bytes| DiskRoom { free_bytes, reserve_bytes: 1 << 20, bound: Bound::Quota, waiting: false };
+        let room = |free_bytes| FreeSpace {
+            free_bytes,
+            reserve_bytes: 1 << 20,
+            bound: Bound::Quota,
+            waiting: false,
+        };
         let admits = |free_bytes| admission.check_space("n1", room(free_bytes)).is_ok();
         assert!(admits(1 << 20) && !admits((1 << 20) - 1));
         let unanswered = admission.room(200_000).await;
@@ -164,7 +168,7 @@ mod tests {
         let refused = admission.check_space("n1", room(12 << 10)).expect_err("too little").describe().message;
         assert!(refused.contains("n1 has 12 KiB free of a reserve of 1024 KiB"), "{refused}");
         // While another one takes over, half of what the disk has in reserve is there.
-        let on_disk = |free_bytes| DiskRoom { bound: Bound::Volume, ..room(free_bytes) };
+        let on_disk = |free_bytes| FreeSpace { bound: Bound::Volume, ..room(free_bytes) };
         assert!(admission.check_space("n1", on_disk(1 << 19)).is_ok());
         assert!(admission.check_space("n1", on_disk((1 << 19) - 1)).is_err());
     }
@@ -196,7 +200,7 @@ mod tests {
         assert!(tokio::time::timeout(soon, &mut third).await.is_err(), "it waits");
         let refused = tokio::time::timeout(soon, admission.room(1)).await.expect("it does not wait");
         assert_eq!(refused.err(), Some(CommandError::Overload(Overload::Waiting)));
-        assert!(admission.command_room(all).await.is_ok(), "settles are counted apart");
+        assert!(admission.command_permit(all).await.is_ok(), "settles are counted apart");
         drop(first);
         let let_in = [second.await, third.await];
         assert!(let_in.iter().all(Result::is_ok));
@@ -207,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn what_the_voters_lack_is_told() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
-        let room = DiskRoom { free_bytes: 9, reserve_bytes: 3, bound: Bound::Volume, waiting: false };
+        let room = FreeSpace { free_bytes: 9, reserve_bytes: 3, bound: Bound::Volume, waiting: false };
         assert!(admission.check_space("n1", room).is_ok());
         let (says, refusal) = watch::channel(None);
         admission.heed(refusal);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_machine::command::Act;
-use quorate_raft::{Member, Membership, ReplicaStatus, ask_for_account};
+use quorate_raft::{Member, Membership, ReplicaStatus, fetch_status};
 
 use super::access::Need;
 use super::error::{RaiseVersionError, RemoveMemberError, Unavailable};
@@ -25,7 +25,7 @@ pub struct Members {
 
 /// A member, and what it says of its replicas.
 #[derive(Debug, Clone)]
-pub struct Account {
+pub struct NodeStatus {
     /// Its id.
     pub id: u64,
     /// Its name.
@@ -56,7 +56,7 @@ impl Service {
     ///
     /// # Errors
     /// See [`Unavailable`].
-    pub async fn accounts(&self, context: &Context) -> Result<Vec<Account>, Unavailable> {
+    pub async fn accounts(&self, context: &Context) -> Result<Vec<NodeStatus>, Unavailable> {
         let shard = self.shard(context)?;
         let membership = shard.replica.membership();
         // A new member that has not heard of itself yet knows no members, or those of long ago.
@@ -76,7 +76,7 @@ impl Service {
                 .and_then(|all| all.first())
                 .map(|one| one.clock_ms)
                 .filter(|ms| *ms > 0);
-            Account {
+            NodeStatus {
                 id: *id,
                 name: peer.name.clone(),
                 client_addr: peer.client_addr.clone(),
@@ -137,7 +137,7 @@ impl Service {
             let shard = self.shard(context).map_err(|_| "shutting down")?;
             return Ok(vec![shard.replica.status().map_err(|e| e.to_string())?.into()]);
         }
-        ask_for_account(&self.0.transport, me, (id, peer_addr), context.shard(), STATUS_TIMEOUT).await
+        fetch_status(&self.0.transport, me, (id, peer_addr), context.shard(), STATUS_TIMEOUT).await
     }
 }
 

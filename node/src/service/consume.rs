@@ -23,12 +23,12 @@ use tokio::time::Instant;
 use gone::Gone;
 
 use super::error::{CommandError, ConsumeError, Overload, Unavailable};
-use super::outbox::{LEAST_BYTES, Outgoing, Ready, Room};
+use super::send_budget::{LEAST_BYTES, Outgoing, Permit, Ready};
 use super::settle::{Range, settle};
 use super::traces::Traced;
 use super::{Context, Ended, Service, or_default, reply};
 use crate::shards::Shard;
-use crate::shards::delivery::News;
+use crate::shards::delivery::Notification;
 use crate::shards::proposal::Pending;
 
 pub use crate::shards::proposal::Urgency;
@@ -289,7 +289,7 @@ impl<E> Session<E> {
     async fn write(
         &self,
         attached: Attached,
-        mut news: mpsc::Receiver<News>,
+        mut news: mpsc::Receiver<Notification>,
         mut in_order: mpsc::Receiver<InOrder<E>>,
     ) -> Result<(), Cut<E>> {
         let (resumed, settings, now_ms) = (attached.resumed, attached.settings, self.now_ms);
@@ -320,16 +320,16 @@ impl<E> Session<E> {
                     None => return Err(Cut::ByClient),
                 },
                 item = news.recv() => match item {
-                    Some(News::Assigned(lease)) if lease.first_token < held.next_token => {}
-                    Some(News::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &gone).await?,
+                    Some(Notification::Assigned(lease)) if lease.first_token < held.next_token => {}
+                    Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &gone).await?,
                     // Not if the look at the state was later: that a lease is over, and what followed, is in
                     // there.
-                    Some(News::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
-                    Some(News::Revoked(lease)) => {
+                    Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
+                    Some(Notification::Revoked(lease)) => {
                         gone.told(&lease);
                         self.send(Event::Revoked(lease)).await?;
                     }
-                    Some(News::Ended) => {
+                    Some(Notification::Ended) => {
                         // The end that this stream asked for is answered first.
                         while let Some(item) = in_order.recv().await {
                             if self.answer(item, &mut gone).await? {
@@ -369,8 +369,8 @@ impl<E> Session<E> {
                 let bytes = part.0.iter().map(|leased| leased.message.len()).sum();
                 Ok((part, bytes))
             };
-            let ((messages, looked_at), room) =
-                self.service.outbox().make(part).await.map_err(|e: StoreError| CommandError::from(e))?;
+            let ((messages, looked_at), permit) =
+                self.service.send_budget().make(part).await.map_err(|e: StoreError| CommandError::from(e))?;
             let refused = if auto_ack {
                 self.acknowledge(&Lease { count: looked_at, ..rest }).await?
             } else {
@@ -404,7 +404,7 @@ impl<E> Session<E> {
                     (given.position, Duration::from_millis(waited_ms), &given.message)
                 });
                 self.service.0.tracer.delivered(&self.context, &self.source, !auto_ack, given);
-                self.send_with(room, Event::Deliveries { deliveries, now_ms }).await?;
+                self.send_with(permit, Event::Deliveries { deliveries, now_ms }).await?;
             }
             if buggify("node/consume/cut_delivery") {
                 return Err(Unavailable::NoQuorum.into());
@@ -419,7 +419,7 @@ impl<E> Session<E> {
     /// How much the next event may have. Where many clients take nothing, it is little, and not made before
     /// this one has taken what waits.
     async fn event_bytes(&self) -> usize {
-        if !self.service.outbox().is_scarce() {
+        if !self.service.send_budget().is_scarce() {
             return EVENT_BYTES;
         }
         drop(self.events.reserve_many(EVENTS_WAITING_MAX).await);
@@ -480,7 +480,7 @@ impl<E> Session<E> {
         self.send_with(None, event).await
     }
 
-    async fn send_with(&self, room: Option<Room>, event: Event) -> Result<(), Cut<E>> {
-        self.events.send((Ok(event), room)).await.map_err(|_| Cut::ByClient)
+    async fn send_with(&self, permit: Option<Permit>, event: Event) -> Result<(), Cut<E>> {
+        self.events.send((Ok(event), permit)).await.map_err(|_| Cut::ByClient)
     }
 }

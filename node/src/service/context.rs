@@ -1,6 +1,6 @@
 //! On whose behalf something is done, and where.
 
-use quorate_machine::command::Verb;
+use quorate_machine::command::Op;
 
 use super::access::{Denied, Need, Principal};
 use crate::shards::ShardId;
@@ -43,7 +43,7 @@ impl Context {
         self.principal.permit(&self.namespace, need)
     }
 
-    pub(super) fn permit_command(&self, verb: &Verb) -> Result<(), Denied> {
-        self.principal.permit_command(&self.namespace, verb)
+    pub(super) fn permit_command(&self, op: &Op) -> Result<(), Denied> {
+        self.principal.permit_command(&self.namespace, op)
     }
 }

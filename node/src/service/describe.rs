@@ -119,10 +119,10 @@ impl Describe for Overload {
                     .action("back up again, at a higher rate or with more room on the disk")
             }
             Self::Passwords => of("too many passwords are being looked at").action("use a token"),
-            Self::NamespacePace => {
+            Self::NamespaceRate => {
                 of("as much is published in the namespace as may be in a second").action(SLOWER)
             }
-            Self::UserPace => of("the user asks for as much as it may in a second").action(SLOWER),
+            Self::UserRate => of("the user asks for as much as it may in a second").action(SLOWER),
             Self::UserConnections => {
                 of("the user has producers and consumers on as many connections as it may")
                     .action("open them on fewer connections")

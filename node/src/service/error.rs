@@ -4,7 +4,7 @@
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::StoreError;
 use quorate_raft::{NotChanged, Shortage};
-use quorate_storage::space::Room;
+use quorate_storage::space::FreeSpace;
 
 use super::access::{Denied, Unauthenticated};
 use crate::cluster::{RaiseError, RemoveError};
@@ -28,9 +28,9 @@ pub enum Overload {
     /// As many passwords wait to be looked at as may.
     Passwords,
     /// As much is published in the namespace as may be in a second.
-    NamespacePace,
+    NamespaceRate,
     /// The user asks for as much as it may in a second.
-    UserPace,
+    UserRate,
     /// The user uses as many connections as it may.
     UserConnections,
     /// As many backups are under way as may be.
@@ -49,7 +49,7 @@ pub enum NoSpace {
         /// Its name.
         node: String,
         /// Its room.
-        room: Room,
+        room: FreeSpace,
     },
 }
 

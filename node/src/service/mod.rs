@@ -8,6 +8,7 @@
 pub mod access;
 mod acts;
 pub mod admission;
+mod authenticate;
 mod backup;
 pub mod cluster;
 pub mod consume;
@@ -15,20 +16,19 @@ mod context;
 pub mod describe;
 pub mod diagnose;
 pub mod error;
-mod identify;
 pub mod kv;
 mod lead;
 pub mod metrics;
 mod namespaces;
-pub mod outbox;
-mod pace;
 pub mod process;
 pub mod produce;
 pub mod queues;
+mod rate_limit;
 pub mod read;
 pub mod reason;
 pub mod recover;
 pub mod schedules;
+pub mod send_budget;
 mod sequence;
 pub mod settle;
 mod shares;
@@ -42,10 +42,10 @@ pub mod users;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use quorate_machine::command::{Ask, Command, Measured, Verb};
+use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::Refusal;
-use quorate_machine::{act_of, lawful};
+use quorate_machine::{act_of, validate};
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
@@ -55,18 +55,18 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::Members;
-use crate::shards::proposal::{self, Pending, Room, Urgency};
+use crate::shards::proposal::{self, Pending, Permit, Urgency};
 use crate::shards::{Shard, Shards};
 use access::credentials::Credentials;
 use access::{Need, Principal, Proofs};
 use admission::Admission;
 use error::{AdmitError, CommandError, QueryError, Unavailable};
 use metrics::{Gathered, Meters};
-use outbox::Outbox;
+use send_budget::SendBudget;
 use traces::{Tracer, Traces};
 
 pub use context::Context;
-pub use pace::{Pace, UserLimits};
+pub use rate_limit::{RateLimiter, UserLimits};
 
 /// Backups that a node makes at a time: each keeps pages and records from being reused.
 const BACKUPS_MAX: usize = 2;
@@ -84,11 +84,11 @@ struct Shared {
     transport: Arc<dyn Transport>,
     admission: Admission,
     proofs: Proofs,
-    pace: Pace,
-    outbox: Outbox,
+    rate_limiter: RateLimiter,
+    send_budget: SendBudget,
     stopping: CancellationToken,
     /// It has what was committed when it came back.
-    up_to_date: AtomicBool,
+    caught_up: AtomicBool,
     meters: Arc<Meters>,
     tracer: Arc<Tracer>,
     gathered: Gathered,
@@ -122,13 +122,13 @@ impl Service {
         transport: Arc<dyn Transport>,
         admission: Admission,
         proofs: Proofs,
-        pace: Pace,
+        rate_limiter: RateLimiter,
         gathered: Gathered,
         traces: Option<Arc<dyn Traces>>,
         stopping: CancellationToken,
     ) -> Self {
         let (member, shards, streams) = (OnceLock::new(), Shards::default(), TaskTracker::new());
-        let (outbox, up_to_date) = (Outbox::default(), AtomicBool::new(false));
+        let (send_budget, caught_up) = (SendBudget::default(), AtomicBool::new(false));
         let shared = Shared {
             member,
             process: OnceLock::new(),
@@ -136,10 +136,10 @@ impl Service {
             transport,
             admission,
             proofs,
-            pace,
-            outbox,
+            rate_limiter,
+            send_budget,
             stopping,
-            up_to_date,
+            caught_up,
             meters: Arc::default(),
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
@@ -161,8 +161,8 @@ impl Service {
     }
 
     /// What is ready for clients.
-    pub fn outbox(&self) -> &Outbox {
-        &self.0.outbox
+    pub fn send_budget(&self) -> &SendBudget {
+        &self.0.send_budget
     }
 
     /// Whether the node is a member with a recovered state.
@@ -177,7 +177,7 @@ impl Service {
         let of_shard = |holds: fn(&Shard) -> bool| shard.is_some_and(holds);
         [
             ("member", self.is_member()),
-            ("caught_up", self.0.up_to_date.load(Ordering::Relaxed)),
+            ("caught_up", self.0.caught_up.load(Ordering::Relaxed)),
             ("leader_known", of_shard(|shard| shard.leadership.borrow().leader.is_some())),
             ("in_touch", of_shard(|shard| shard.replica.is_in_touch())),
             ("not_drained", of_shard(|shard| !shard.replica.is_drained())),
@@ -186,8 +186,8 @@ impl Service {
     }
 
     /// The node has what was committed when it came back.
-    pub fn is_up_to_date(&self) {
-        self.0.up_to_date.store(true, Ordering::Relaxed);
+    pub fn mark_caught_up(&self) {
+        self.0.caught_up.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node is about to stop.
@@ -213,7 +213,7 @@ impl Service {
     /// See [`AdmitError`].
     pub async fn admit(&self, credentials: &Credentials, namespace: String) -> Result<Context, AdmitError> {
         let context = self.admit_node(namespace)?;
-        let principal = self.identify(self.shard(&context)?, credentials).await?;
+        let principal = self.authenticate(self.shard(&context)?, credentials).await?;
         let context = Context::new(principal, context.namespace().to_owned(), context.shard());
         self.let_ask(&context).await?;
         Ok(context)
@@ -244,7 +244,7 @@ impl Service {
     /// Proposes a command and waits for its reply.
     async fn propose<C: Ask>(&self, context: &Context, command: C) -> Result<C::Reply, CommandError> {
         let command = check(context, command.into())?;
-        let room = self.0.admission.command_room(cost(&command)).await?;
+        let room = self.0.admission.command_permit(cost(&command)).await?;
         self.propose_with::<C>(context, command, room).await
     }
 
@@ -253,10 +253,10 @@ impl Service {
         &self,
         context: &Context,
         command: Measured,
-        room: Room,
+        room: Permit,
     ) -> Result<C::Reply, CommandError> {
         let shard = self.shard(context)?;
-        if let Some(refusal) = shard.foresee(&command).await? {
+        if let Some(refusal) = shard.precheck(&command).await? {
             return Err(refusal.into());
         }
         let pending = shard.take(command, Urgency::AtOnce, room).await?;
@@ -264,7 +264,7 @@ impl Service {
     }
 
     /// Takes a command without messages into the order of commands.
-    async fn submit(&self, context: &Context, command: impl Into<Verb>) -> Result<Pending, CommandError> {
+    async fn submit(&self, context: &Context, command: impl Into<Op>) -> Result<Pending, CommandError> {
         self.submit_when(Urgency::AtOnce, context, command).await
     }
 
@@ -272,10 +272,10 @@ impl Service {
         &self,
         urgency: Urgency,
         context: &Context,
-        command: impl Into<Verb>,
+        command: impl Into<Op>,
     ) -> Result<Pending, CommandError> {
         let command = check(context, command.into())?;
-        let room = self.0.admission.command_room(cost(&command)).await?;
+        let room = self.0.admission.command_permit(cost(&command)).await?;
         Ok(self.shard(context)?.take(command, urgency, room).await?)
     }
 
@@ -300,22 +300,22 @@ impl Service {
 
 /// Looks at a command that a client sent, before anything is done for it: what is unlawful, too long or not
 /// permitted costs no entry.
-fn check(context: &Context, verb: Verb) -> Result<Measured, CommandError> {
+fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::CheckSkipped) {
-        lawful(&verb)?;
+        validate(&op)?;
     }
     if !planted(Bug::PermissionIgnored) {
-        context.permit_command(&verb)?;
+        context.permit_command(&op)?;
     }
-    let by = act_of(&verb).map(|_| context.principal().by());
-    Ok(Measured::of(Command { verb: Some(verb), caller: context.principal().caller(), by })?)
+    let by = act_of(&op).map(|_| context.principal().by());
+    Ok(Measured::of(Command { op: Some(op), caller: context.principal().caller(), by })?)
 }
 
 /// What a command without messages takes until it is answered, in bytes: encoded, and taken apart.
 fn cost(command: &Measured) -> usize {
     const PART_BYTES: usize = 128;
-    let parts = match command.verb() {
-        Some(Verb::Settle(settle)) => settle.ranges.len() + settle.reasons.len(),
+    let parts = match command.op() {
+        Some(Op::Settle(settle)) => settle.ranges.len() + settle.reasons.len(),
         _ => 1,
     };
     command.bytes() + parts * PART_BYTES

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use quorate_machine::command::{CloseProducer, Measured, OpenProducer, Publish, Verb};
+use quorate_machine::command::{CloseProducer, Measured, Op, OpenProducer, Publish};
 use quorate_machine::limits::{PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::reply::{PositionRun, ProducerOpened, Refusal, Reply};
 use quorate_machine::{admit, is_limited};
@@ -209,7 +209,7 @@ impl Session {
 
     async fn offer<E>(&mut self, batch: Batch) -> BatchOutcome<E> {
         let (first_seq, count) = (batch.first_seq, batch.messages.len() as u64);
-        self.service.keep_pace(&self.context, count).await;
+        self.service.enforce_rate_limit(&self.context, count).await;
         let bytes: usize = batch.messages.iter().map(|encoded| encoded.len() + MESSAGE_BYTES).sum();
         let room = match self.service.admission().room(bytes).await {
             Ok(room) => room,
@@ -218,11 +218,11 @@ impl Session {
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
-        let command = match self.verb(batch).and_then(|verb| check(&self.context, verb)) {
+        let command = match self.op(batch).and_then(|op| check(&self.context, op)) {
             Ok(command) => command,
             Err(e) => return BatchOutcome::Refused(e),
         };
-        match self.foresee(&command).await {
+        match self.precheck(&command).await {
             Ok(None) => {}
             Ok(Some(refusal)) => return BatchOutcome::Refused(refusal.into()),
             Err(e) => return BatchOutcome::NotTaken(e.into()),
@@ -238,8 +238,8 @@ impl Session {
 
     /// Whether a publish would be refused. A queue without limits takes what comes: it is looked at now and
     /// then, and when something was refused.
-    async fn foresee(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
-        let Some(Verb::Publish(Publish { queue, .. })) = command.verb() else { return Ok(None) };
+    async fn precheck(&mut self, command: &Measured) -> Result<Option<Refusal>, CommandError> {
+        let Some(Op::Publish(Publish { queue, .. })) = command.op() else { return Ok(None) };
         let refused = self.sequence.refused();
         let looked = &mut self.looked;
         if looked.queue == *queue && looked.batches_left > 0 && looked.refused == refused {
@@ -252,10 +252,10 @@ impl Session {
             return Ok(None);
         }
         *looked = Looked { refused, ..Looked::default() };
-        Ok(self.shard.foresee(command).await?)
+        Ok(self.shard.precheck(command).await?)
     }
 
-    fn verb(&self, batch: Batch) -> Result<Verb, CommandError> {
+    fn op(&self, batch: Batch) -> Result<Op, CommandError> {
         let (producer, epoch) = (self.opened.producer, self.opened.epoch);
         if batch.close && batch.messages.is_empty() {
             return Ok(CloseProducer { producer, epoch }.into());

@@ -7,7 +7,7 @@ use quorate_machine::read::{self, Page};
 
 use super::access::{Need, Subject};
 use super::error::{QueryError, Unavailable};
-use super::outbox::{Outbox, Outgoing, Ready, Room};
+use super::send_budget::{Outgoing, Permit, Ready, SendBudget};
 use super::{Context, Service};
 use crate::shards::Shard;
 
@@ -40,7 +40,7 @@ struct Reader {
     /// Messages still wanted.
     left: u64,
     follow: bool,
-    outbox: Outbox,
+    send_budget: SendBudget,
     parts: Outgoing<Result<Page, QueryError>>,
 }
 
@@ -60,8 +60,8 @@ impl Service {
         let (first, _) = look.await?;
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
         let (shard, namespace) = (self.shard(context)?.clone(), context.namespace().into());
-        let outbox = self.outbox().clone();
-        let reader = Reader { shard, namespace, queue, left, follow, outbox, parts };
+        let send_budget = self.send_budget().clone();
+        let reader = Reader { shard, namespace, queue, left, follow, send_budget, parts };
         let (service, context) = (self.clone(), context.clone());
         self.0.streams.spawn(async move {
             let parts = reader.parts.clone();
@@ -84,8 +84,8 @@ impl Service {
 
 impl Reader {
     async fn run(mut self, first: Page) -> Result<(), QueryError> {
-        let (mut page, mut room) = match self.outbox.room_now(bytes(&first)) {
-            Ok(room) => (first, Some(room)),
+        let (mut page, mut permit) = match self.send_budget.try_acquire(bytes(&first)) {
+            Ok(permit) => (first, Some(permit)),
             Err(_) => {
                 let from = first.from;
                 drop(first);
@@ -96,7 +96,7 @@ impl Reader {
             let (next, end) = (page.next, page.end);
             self.left = self.left.saturating_sub(page.messages.len() as u64);
             let empty = page.messages.is_empty() && page.from == next;
-            if !empty && self.parts.send((Ok(page), room)).await.is_err() {
+            if !empty && self.parts.send((Ok(page), permit)).await.is_err() {
                 return Ok(()); // the client is gone
             }
             if self.left == 0 || next >= end && !self.follow {
@@ -109,12 +109,12 @@ impl Reader {
             if self.parts.reserve().await.is_err() {
                 return Ok(());
             }
-            (page, room) = self.page(next).await?;
+            (page, permit) = self.page(next).await?;
         }
     }
 
     /// What follows from a position on. What this node has applied is committed: it needs no barrier.
-    async fn page(&self, from: u64) -> Result<(Page, Option<Room>), QueryError> {
+    async fn page(&self, from: u64) -> Result<(Page, Option<Permit>), QueryError> {
         let start = Start { kind: StartKind::Position.into(), at: from };
         let page = || {
             let state = self.shard.state().read();
@@ -122,7 +122,7 @@ impl Reader {
             let bytes = bytes(&page);
             Ok((page, bytes))
         };
-        self.outbox.make(page).await
+        self.send_budget.make(page).await
     }
 }
 

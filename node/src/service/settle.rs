@@ -112,8 +112,8 @@ mod tests {
         assert_eq!(numbers(&kept), [1, 0, 2, 1, command::SettleRange::REASON_TOO_LONG, 2, 3]);
         assert_eq!(kept.reasons, ["b", "a", &long[1..]]);
         let forgotten = settle(7, ranges, Reasons::new(false)).expect("few");
-        let unlawful = command::SettleRange::REASON_TOO_LONG;
-        assert_eq!(numbers(&forgotten), [0, 0, 0, 0, unlawful, 0, 0], "unlawful in any case");
+        let invalid = command::SettleRange::REASON_TOO_LONG;
+        assert_eq!(numbers(&forgotten), [0, 0, 0, 0, invalid, 0, 0], "unlawful in any case");
         assert!(forgotten.reasons.is_empty());
     }
 

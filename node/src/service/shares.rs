@@ -11,11 +11,11 @@ use super::error::Overload;
 use super::{Context, Service};
 
 /// A call waits no longer than this.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Waits until a batch of so many messages may be taken: the back pressure of a stream.
-    pub(super) async fn keep_pace(&self, context: &Context, messages: u64) {
+    pub(super) async fn enforce_rate_limit(&self, context: &Context, messages: u64) {
         while let Err((_, wait)) = self.use_request(context) {
             tokio::time::sleep(wait).await;
         }
@@ -43,7 +43,7 @@ impl Service {
     /// On how many connections there may be producers and consumers of a namespace, and of a user.
     pub fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);
-        (if quota == 0 { u64::MAX } else { quota }, self.0.pace.user_limits().connections_max)
+        (if quota == 0 { u64::MAX } else { quota }, self.0.rate_limiter.user_limits().connections_max)
     }
 
     /// What the state that is here says that a namespace may have, if it knows.
@@ -54,7 +54,7 @@ impl Service {
 
     fn use_request(&self, context: &Context) -> Result<(), (Overload, Duration)> {
         let Principal::User(user) = context.principal() else { return Ok(()) };
-        self.0.pace.ask(&user.name).map_err(|wait| (Overload::UserPace, wait))
+        self.0.rate_limiter.ask(&user.name).map_err(|wait| (Overload::UserRate, wait))
     }
 
     fn use_messages(&self, context: &Context, messages: u64) -> Result<(), (Overload, Duration)> {
@@ -62,15 +62,15 @@ impl Service {
             return Ok(());
         }
         let quota = || Some(self.quotas(context)?.messages_per_second);
-        let used = self.0.pace.publish(context.namespace(), messages, quota);
-        used.map_err(|wait| (Overload::NamespacePace, wait))
+        let used = self.0.rate_limiter.publish(context.namespace(), messages, quota);
+        used.map_err(|wait| (Overload::NamespaceRate, wait))
     }
 }
 
 async fn soon(take: impl Fn() -> Result<(), (Overload, Duration)>) -> Result<(), Overload> {
     let begun = Instant::now();
     while let Err((why, wait)) = take() {
-        if begun.elapsed() + wait > PATIENCE {
+        if begun.elapsed() + wait > WAIT_TIMEOUT {
             return Err(why);
         }
         tokio::time::sleep(wait).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_raft::{Member, ReplicaStatus, SoFar, Upkeep, Work, ask_for_upkeep};
 
 use super::access::Need;
-use super::cluster::Account;
+use super::cluster::NodeStatus;
 use super::error::{LeadError, Unfit};
 use super::lead::named;
 use super::{Context, Service};
@@ -67,7 +67,7 @@ impl Service {
 
 /// Nobody while a member is away or drained; the leader last. A copy costs what is in use, so more than that
 /// must be free.
-fn next_to_compact(accounts: &[Account], above_bytes: u64) -> Option<&str> {
+fn next_to_compact(accounts: &[NodeStatus], above_bytes: u64) -> Option<&str> {
     let replicas = accounts.iter().map(|one| Some((one.name.as_str(), one.replicas.as_ref()?.first()?)));
     let replicas: Vec<(&str, &ReplicaStatus)> = replicas.collect::<Option<_>>()?;
     if replicas.iter().any(|(_, replica)| replica.drained) {

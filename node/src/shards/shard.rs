@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::command::{Measured, Verb};
-use quorate_machine::foresee;
+use quorate_machine::command::{Measured, Op};
+use quorate_machine::precheck;
 use quorate_machine::reply::Refusal;
 use quorate_raft::{Leadership, NotDone, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
@@ -13,11 +13,11 @@ use tokio::sync::watch;
 
 use super::delivery::Hub;
 use super::error::{ShardError, Unavailable};
-use super::proposal::{LeaderTime, Pending, Proposer, Room, Urgency};
+use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
 
 /// How long a request waits where no leader is known: an election takes less, and whoever asks again and
 /// again is late when it is over.
-const ELECTION_PATIENCE: Duration = Duration::from_millis(250);
+const ELECTION_WAIT: Duration = Duration::from_millis(250);
 /// Deadline of a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,8 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const FORESEEN_BYTES_MIN: usize = 4096;
 
 /// Whether it is worth a look at the state before a command is proposed.
-fn is_foreseen(verb: &Verb, bytes: usize) -> bool {
-    !matches!(verb, Verb::Transact(_)) || bytes >= FORESEEN_BYTES_MIN
+fn is_foreseen(op: &Op, bytes: usize) -> bool {
+    !matches!(op, Op::Transact(_)) || bytes >= FORESEEN_BYTES_MIN
 }
 
 /// A shard that is served here.
@@ -58,7 +58,7 @@ impl Shard {
             let mut leadership = self.leadership.clone();
             let known = leadership.wait_for(|now| now.leader.is_some());
             // The check below says what came of it.
-            let _ = tokio::time::timeout(ELECTION_PATIENCE, known).await;
+            let _ = tokio::time::timeout(ELECTION_WAIT, known).await;
         }
         self.check_leader()
     }
@@ -90,29 +90,29 @@ impl Shard {
         }
     }
 
-    /// Takes a command into the order of commands, at the leader. `room` is what its bytes are counted
+    /// Takes a command into the order of commands, at the leader. `permit` is what its bytes are counted
     /// against.
     pub async fn take(
         &self,
         command: Measured,
         urgency: Urgency,
-        room: Room,
+        permit: Permit,
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
-        Ok(self.proposer.submit(command, urgency, room).await)
+        Ok(self.proposer.submit(command, urgency, permit).await)
     }
 
     /// Why a command would be refused after all that was acknowledged before the call, if that can be told
     /// without an entry. Asks a majority only if the state that is here would refuse it.
-    pub async fn foresee(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
-        let Some(verb) = command.verb().filter(|verb| is_foreseen(verb, command.bytes())) else {
+    pub async fn precheck(&self, command: &Measured) -> Result<Option<Refusal>, ShardError> {
+        let Some(op) = command.op().filter(|op| is_foreseen(op, command.bytes())) else {
             return Ok(None);
         };
-        let at_once = foresee(&self.state().read(), verb)?;
+        let at_once = precheck(&self.state().read(), op)?;
         if at_once.is_none() || planted(Bug::ForeseenWithoutBarrier) {
             return Ok(at_once);
         }
-        let (found, _) = self.read(|state| foresee(state, verb)).await?;
+        let (found, _) = self.read(|state| precheck(state, op)).await?;
         Ok(found?)
     }
 

@@ -109,7 +109,7 @@ pub enum Error {
          the leader sends it again by itself",
         .path.display()
     )]
-    NoRoomForSnapshot {
+    NoSpaceForSnapshot {
         /// The shard.
         shard: u32,
         /// The environment that it was to become.

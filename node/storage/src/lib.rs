@@ -40,11 +40,11 @@ pub mod identity;
 pub mod log;
 mod map;
 mod owner;
-mod patience;
+mod preallocate;
 mod preflight;
 pub mod space;
+mod space_retry;
 pub mod state;
-mod stretch;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -53,7 +53,7 @@ pub mod watch;
 
 pub use data_dir::DataDir;
 pub use error::Error;
-pub use space::{Quota, Room};
+pub use space::{FreeSpace, Quota};
 pub use watch::Watch;
 
 use std::sync::Arc;

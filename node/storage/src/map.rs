@@ -18,9 +18,9 @@ use crate::data_dir::DATA_FILE;
 use crate::disk::{DiskRunner, Volume};
 use crate::error::Error;
 use crate::identity::{Identity, sync_dir};
-use crate::patience::Patience;
-use crate::space::{Owed, Quota, Room};
-use crate::stretch::{Stretch, is_full};
+use crate::preallocate::{Preallocation, is_full};
+use crate::space::{FreeSpace, Owed, Quota};
+use crate::space_retry::SpaceRetry;
 use crate::{owner, preflight};
 
 pub(crate) use view::{HeldView, LongView};
@@ -97,10 +97,10 @@ pub(crate) struct Map {
     path: PathBuf,
     runner: Arc<dyn DiskRunner>,
     /// The file beyond the pages that are in use.
-    stretch: Stretch,
+    preallocation: Preallocation,
     /// The volume, as of the last look at it.
     volume: Mutex<Volume>,
-    patience: Patience,
+    retry: SpaceRetry,
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
     gate: RwLock<()>,
     /// Long read transactions, which do not hold the gate so that nobody queues behind them; -1 while
@@ -164,7 +164,7 @@ impl Map {
         let used = live_bytes([rows, meta, in_log], &txn).map_err(failed)?;
         // Committing a read transaction is what keeps its table handles open.
         txn.commit().map_err(failed)?;
-        let stretch = Stretch::open(&data, claimed)?;
+        let preallocation = Preallocation::open(&data, claimed)?;
         Ok(Map {
             rows,
             meta,
@@ -172,9 +172,9 @@ impl Map {
             env,
             path: path.to_owned(),
             runner: Arc::clone(runner),
-            stretch,
+            preallocation,
             volume: Mutex::new(runner.volume(path)),
-            patience: Patience::default(),
+            retry: SpaceRetry::default(),
             gate: RwLock::new(()),
             long: AtomicIsize::new(0),
             waits_to_grow: AtomicBool::new(false),
@@ -211,7 +211,7 @@ impl Map {
         let guard = seal();
         txn.commit().map_err(failure)?;
         self.used.store(used, Ordering::Relaxed);
-        self.patience.relieved(&self.path);
+        self.retry.relieved(&self.path);
         Ok(guard)
     }
 
@@ -229,7 +229,7 @@ impl Map {
     /// `alone` takes what whoever has a [`held_view`](Map::held_view) holds meanwhile.
     ///
     /// # Errors
-    /// What is fatal; [`Error::Closed`] instead of a wait once there is no [`patience`](Map::lose_patience).
+    /// What is fatal; [`Error::Closed`] instead of a wait once there is no [`space_retry`](Map::lose_patience).
     pub async fn recover<G>(
         &self,
         failure: Failure,
@@ -239,28 +239,30 @@ impl Map {
         match failure {
             Failure::Fatal(error) => Err(error),
             Failure::Full if self.can_grow() => self.grow(runner, alone).await,
-            Failure::Full => self.wait_for_room(runner, "--map-bytes-max is reached, waiting for room").await,
-            Failure::DiskFull => self.wait_for_room(runner, "the disk is full, waiting for room").await,
+            Failure::Full => {
+                self.wait_for_space(runner, "--map-bytes-max is reached, waiting for room").await
+            }
+            Failure::DiskFull => self.wait_for_space(runner, "the disk is full, waiting for room").await,
         }
     }
 
-    async fn wait_for_room(&self, runner: &dyn DiskRunner, what: &str) -> Result<(), Error> {
-        self.patience.wait(runner, &self.path, what).await
+    async fn wait_for_space(&self, runner: &dyn DiskRunner, what: &str) -> Result<(), Error> {
+        self.retry.wait(runner, &self.path, what).await
     }
 
-    /// See [`Patience::lose`].
-    pub fn lose_patience(&self) {
-        self.patience.lose();
+    /// See [`SpaceRetry::lose`].
+    pub fn stop_waiting_for_space(&self) {
+        self.retry.lose();
     }
 
     /// Whether the node is about to stop.
-    pub fn has_lost_patience(&self) -> bool {
-        self.patience.is_lost()
+    pub fn has_timed_out(&self) -> bool {
+        self.retry.is_lost()
     }
 
     /// Whether a transaction waits for room, or for long readers to end.
     pub fn is_held_up(&self) -> bool {
-        self.patience.is_waiting() || self.waits_to_grow.load(Ordering::Relaxed)
+        self.retry.is_waiting() || self.waits_to_grow.load(Ordering::Relaxed)
     }
 
     /// Bytes of the file up to the last page that was ever used.
@@ -309,12 +311,13 @@ impl Map {
 
     /// How much room there is when what is owed is stored, of which `reserve_bytes` of the volume, or a tenth
     /// of the quota, are kept.
-    pub fn room(&self, owed: Owed, reserve_bytes: u64) -> Room {
+    pub fn room(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let (volume, used) = (*self.volume.lock(), self.used.load(Ordering::Relaxed));
         // What was never written helps only where it can be written in place.
-        let held = if volume.writes_in_place { self.stretch.held_bytes() } else { self.claimed_bytes() };
+        let held =
+            if volume.writes_in_place { self.preallocation.held_bytes() } else { self.claimed_bytes() };
         let on_volume = volume.free_bytes.saturating_add(held.saturating_sub(used));
-        Room::of(on_volume, (used, self.limit_max), owed, reserve_bytes, self.patience.is_waiting())
+        FreeSpace::of(on_volume, (used, self.limit_max), owed, reserve_bytes, self.retry.is_waiting())
     }
 
     /// Where it is.
@@ -340,7 +343,7 @@ impl Map {
             return Ok(false);
         }
         let (claimed, most) = (self.claimed_bytes(), self.env.info().map_size as u64);
-        match self.stretch.take(claimed + 3 * bytes, most, || self.look().free_bytes) {
+        match self.preallocation.take(claimed + 3 * bytes, most, || self.look().free_bytes) {
             Ok(taken) => {
                 let mut volume = self.volume.lock();
                 volume.free_bytes = volume.free_bytes.saturating_sub(taken.bytes);
@@ -348,7 +351,8 @@ impl Map {
             }
             Err(error) if is_full(&error) => {
                 // Deleted rows have left pages in the file; whether they lie well, the transaction will see.
-                let inside = self.stretch.held_bytes().saturating_sub(self.used.load(Ordering::Relaxed));
+                let inside =
+                    self.preallocation.held_bytes().saturating_sub(self.used.load(Ordering::Relaxed));
                 if !must || inside > bytes + bytes / 2 + INSIDE_MIN {
                     Ok(false)
                 } else {
@@ -375,7 +379,7 @@ impl Map {
 
     /// Whether the volume has nothing left, for this file at least.
     fn has_run_full(&self) -> bool {
-        !planted(Bug::ShortWriteFatal) && (is_nothing_left(self.look()) || self.stretch.is_stuck())
+        !planted(Bug::ShortWriteFatal) && (is_nothing_left(self.look()) || self.preallocation.is_stuck())
     }
 }
 

@@ -35,7 +35,7 @@ pub enum Bound {
 /// The room of one environment, by what comes to its end first. Pages of its file that hold nothing are room
 /// like what the volume still gives: whatever was deleted makes room although the file does not shrink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct FreeSpace {
     /// Bytes that can still be stored, when what was taken already is.
     pub free_bytes: u64,
     /// How many of these are kept for what makes room: settling, purging, deleting, and the flush behind
@@ -47,7 +47,7 @@ pub struct Room {
     pub waiting: bool,
 }
 
-impl Room {
+impl FreeSpace {
     /// What there is when what is owed is stored: on the volume, and below a quota of which so much is used.
     /// A tenth of the quota is kept.
     pub(crate) fn of(
@@ -56,14 +56,14 @@ impl Room {
         owed: Owed,
         reserve_bytes: u64,
         waiting: bool,
-    ) -> Room {
-        let volume = Room {
+    ) -> FreeSpace {
+        let volume = FreeSpace {
             free_bytes: volume_bytes.saturating_sub(owed.volume_bytes),
             reserve_bytes,
             bound: Bound::Volume,
             waiting,
         };
-        let quota = Room {
+        let quota = FreeSpace {
             free_bytes: limit_bytes.saturating_sub(used_bytes + owed.quota_bytes),
             reserve_bytes: limit_bytes / 10,
             bound: Bound::Quota,
@@ -87,15 +87,15 @@ impl Room {
 
     /// The one of the two that has less left above its reserve.
     #[must_use]
-    pub fn tighter(self, other: Room) -> Room {
+    pub fn tighter(self, other: FreeSpace) -> FreeSpace {
         let left =
-            |room: &Room| (!room.waiting, i128::from(room.free_bytes) - i128::from(room.reserve_bytes));
+            |room: &FreeSpace| (!room.waiting, i128::from(room.free_bytes) - i128::from(room.reserve_bytes));
         if left(&other) < left(&self) { other } else { self }
     }
 }
 
 /// With the figures: `12 MiB free of a reserve of 64 MiB on the disk`.
-impl fmt::Display for Room {
+impl fmt::Display for FreeSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = match self.bound {
             Bound::Volume => "on the disk",
@@ -132,22 +132,22 @@ pub(crate) struct Owed {
 mod tests {
     use super::*;
 
-    fn room(free_bytes: u64, reserve_bytes: u64) -> Room {
-        Room { free_bytes, reserve_bytes, bound: Bound::Volume, waiting: false }
+    fn room(free_bytes: u64, reserve_bytes: u64) -> FreeSpace {
+        FreeSpace { free_bytes, reserve_bytes, bound: Bound::Volume, waiting: false }
     }
 
     #[test]
     fn the_reserve_is_left_alone_and_whoever_waits_takes_nothing() {
         assert!(room(100, 60).admits(40) && !room(100, 60).admits(41) && !room(59, 60).admits(0));
-        assert!(!Room { waiting: true, ..room(100, 60) }.admits(0));
+        assert!(!FreeSpace { waiting: true, ..room(100, 60) }.admits(0));
         assert!(room(119, 60).is_short() && !room(120, 60).is_short());
     }
 
     #[test]
     fn the_tighter_of_two_has_less_above_its_reserve_not_less_at_all() {
-        let (disk, quota) = (room(100, 90), Room { bound: Bound::Quota, ..room(50, 5) });
+        let (disk, quota) = (room(100, 90), FreeSpace { bound: Bound::Quota, ..room(50, 5) });
         assert_eq!((disk.tighter(quota), quota.tighter(disk)), (disk, disk));
-        let waiting = Room { waiting: true, ..quota };
+        let waiting = FreeSpace { waiting: true, ..quota };
         assert_eq!(disk.tighter(waiting), waiting);
     }
 
@@ -155,7 +155,7 @@ mod tests {
     fn figures_are_told_as_people_read_them() {
         let told = room(12 << 20, 64 << 20).to_string();
         assert_eq!(told, "12 MiB free of a reserve of 64 MiB on the disk");
-        let quota = Room { bound: Bound::Quota, waiting: true, ..room(1500, 16 << 30) };
+        let quota = FreeSpace { bound: Bound::Quota, waiting: true, ..room(1500, 16 << 30) };
         let told = "1 KiB free of a reserve of 16 GiB below --map-bytes-max, and a write waits for room";
         assert_eq!(quota.to_string(), told);
     }

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_client::Client;
-use quorate_machine::command::{Tick, Verb};
+use quorate_machine::command::{Op, Tick};
 use quorate_node::clock::Clock as _;
 use quorate_node::shards::Shard;
 use quorate_node::{Components, Config, Node, StartError, config};
@@ -161,7 +161,7 @@ impl Drop for TestCluster {
 /// Stamps the time into the log. False if there is no leader.
 async fn tell(shards: &[Shard]) -> bool {
     for shard in shards.iter().filter(|shard| shard.check_leader().is_ok()) {
-        if matches!(shard.proposer.propose(Verb::Tick(Tick {})).await, Ok(Ok(_))) {
+        if matches!(shard.proposer.propose(Op::Tick(Tick {})).await, Ok(Ok(_))) {
             return true;
         }
     }

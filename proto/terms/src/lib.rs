@@ -2,7 +2,13 @@
 //! how values are counted. It depends on nothing, so everything may depend on it, and each of these stands in
 //! one place.
 
+pub mod histogram;
 pub mod limits;
 pub mod names;
 pub mod pattern;
-pub mod spread;
+
+/// The old name of [`histogram`].
+#[deprecated(note = "use `histogram`")]
+pub mod spread {
+    pub use crate::histogram::{Histogram as Spread, *};
+}

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use quorate_storage::Room;
+use quorate_storage::FreeSpace;
 
 use super::report::Report;
 use crate::world::{NodeHost, World};
@@ -108,7 +108,7 @@ impl Disks {
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
         // So far the log could be purged and would still be longer than its bound allows.
-        let is_sending = shard.replica.snapshots_under_way().is_some();
+        let is_sending = shard.replica.inflight_snapshots().is_some();
         let bounds = if is_sending { BOUNDS_MAX_BEHIND_SNAPSHOT } else { BOUNDS_MAX };
         let over = log.bytes().saturating_sub(bounds * bound);
         let useless = log.index_leaving(log.bytes() - over).map_or(0, |id| id.index);
@@ -127,7 +127,7 @@ impl Disks {
 }
 
 /// The room of a node that runs, where that is tightest.
-fn room(host: &NodeHost) -> Option<Room> {
+fn room(host: &NodeHost) -> Option<FreeSpace> {
     host.shard().map(|shard| shard.replica.log().room().tighter(shard.state().room()))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Batch, CreateQueue, Publish, Settings, Settle, Transact, Verb};
+use quorate_machine::command::{Batch, CreateQueue, Op, Publish, Settings, Settle, Transact};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
@@ -138,25 +138,25 @@ impl Facts {
     pub(super) fn add(&mut self, index: u64, entry: &Batch, answers: &[Outcome], naive: &Naive) {
         for (command, outcome) in entry.commands.iter().zip(answers) {
             // One whose user was changed meanwhile did nothing, and its client asks again.
-            if let Some(verb) = command.verb.as_ref().filter(|_| *outcome != Err(Refusal::AccessChanged)) {
-                self.command(index, verb, outcome, naive);
+            if let Some(op) = command.op.as_ref().filter(|_| *outcome != Err(Refusal::AccessChanged)) {
+                self.command(index, op, outcome, naive);
             }
         }
         for (name, queue) in &naive.queues {
             self.queues.entry(queue.id).or_insert_with(|| name.clone());
         }
         self.leased(index, naive);
-        let changes = |verb: &Verb| {
+        let changes = |op: &Op| {
             matches!(
-                verb,
-                Verb::CreateQueue(_)
-                    | Verb::DeleteQueue(_)
-                    | Verb::CreateSub(_)
-                    | Verb::UpdateSub(_)
-                    | Verb::DeleteSub(_)
+                op,
+                Op::CreateQueue(_)
+                    | Op::DeleteQueue(_)
+                    | Op::CreateSub(_)
+                    | Op::UpdateSub(_)
+                    | Op::DeleteSub(_)
             )
         };
-        if entry.commands.iter().filter_map(|command| command.verb.as_ref()).any(changes) {
+        if entry.commands.iter().filter_map(|command| command.op.as_ref()).any(changes) {
             let row = |(name, queue): (&String, &quorate_model::naive::Queue)| {
                 let settings = queue.subs.get("default").map(|sub| sub.settings);
                 (name.clone(), (settings, queue.created_at_ms))
@@ -166,55 +166,55 @@ impl Facts {
         }
     }
 
-    fn command(&mut self, index: u64, verb: &Verb, outcome: &Outcome, naive: &Naive) {
+    fn command(&mut self, index: u64, op: &Op, outcome: &Outcome, naive: &Naive) {
         let done = || Done { index, command: (), outcome: outcome.clone() };
-        match verb {
-            Verb::CreateQueue(command) => {
+        match op {
+            Op::CreateQueue(command) => {
                 let done = Done { index, command: command.clone(), outcome: outcome.clone() };
                 self.creates.entry(command.name.clone()).or_default().push(done);
             }
-            Verb::DeleteQueue(command) => {
+            Op::DeleteQueue(command) => {
                 self.deletes.entry(command.name.clone()).or_default().push(done());
             }
-            Verb::OpenProducer(command) => {
+            Op::OpenProducer(command) => {
                 if let Ok(Reply::ProducerOpened(opened)) = outcome {
                     self.producers.insert(opened.producer, command.session.clone());
                 }
                 self.opens.entry(command.session.clone()).or_default().push(done());
             }
-            Verb::CloseProducer(command) => {
+            Op::CloseProducer(command) => {
                 if let Some(session) = self.producers.get(&command.producer) {
                     self.closes.entry(session.clone()).or_default().push(done());
                 }
             }
-            Verb::Publish(command) => self.publish(index, command, outcome, naive),
-            Verb::Attach(command) => {
+            Op::Publish(command) => self.publish(index, command, outcome, naive),
+            Op::Attach(command) => {
                 if let Ok(Reply::Attached(attached)) = outcome {
                     self.consumers.insert(attached.consumer, command.queue.clone());
                 }
                 self.attaches.entry(command.queue.clone()).or_default().push(done());
             }
-            Verb::Settle(command) => self.settle(index, command, outcome),
-            Verb::Transact(command) => self.transact(index, command, outcome),
-            Verb::Credit(_)
-            | Verb::Detach(_)
-            | Verb::Tick(_)
-            | Verb::GiveNodeIds(_)
-            | Verb::BeginEpoch(_)
-            | Verb::PutUser(_)
-            | Verb::PutNamespace(_)
-            | Verb::Note(_)
-            | Verb::RaiseVersion(_) => {}
+            Op::Settle(command) => self.settle(index, command, outcome),
+            Op::Transact(command) => self.transact(index, command, outcome),
+            Op::Credit(_)
+            | Op::Detach(_)
+            | Op::Tick(_)
+            | Op::GiveNodeIds(_)
+            | Op::BeginEpoch(_)
+            | Op::PutUser(_)
+            | Op::PutNamespace(_)
+            | Op::RecordAudit(_)
+            | Op::RaiseVersion(_) => {}
             // No client of a run asks for these yet.
-            Verb::UpdateQueue(_)
-            | Verb::Purge(_)
-            | Verb::CreateSub(_)
-            | Verb::UpdateSub(_)
-            | Verb::DeleteSub(_)
-            | Verb::Pause(_)
-            | Verb::Seek(_)
-            | Verb::Reschedule(_)
-            | Verb::Unpark(_) => {}
+            Op::UpdateQueue(_)
+            | Op::Purge(_)
+            | Op::CreateSub(_)
+            | Op::UpdateSub(_)
+            | Op::DeleteSub(_)
+            | Op::Pause(_)
+            | Op::Seek(_)
+            | Op::Reschedule(_)
+            | Op::Unpark(_) => {}
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) fn check(past: &Past<'_>, log: &CommittedLog, facts: &Facts, report: 
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::command::{Attach, CreateQueue, OpenProducer, Publish, Settings, Verb};
+    use quorate_machine::command::{Attach, CreateQueue, Op, OpenProducer, Publish, Settings};
 
     use super::*;
     use crate::check::replay::Replay;
@@ -96,9 +96,9 @@ mod tests {
             ..Publish::default()
         };
         written.apply(Duration::ZERO, 0, None, [0; 16]);
-        written.entry(at(1), vec![Verb::CreateQueue(create), Verb::OpenProducer(open)]);
-        written.entry(at(2), vec![Verb::Attach(attach)]);
-        written.entry(at(3), vec![Verb::Publish(publish)]);
+        written.entry(at(1), vec![Op::CreateQueue(create), Op::OpenProducer(open)]);
+        written.entry(at(2), vec![Op::Attach(attach)]);
+        written.entry(at(3), vec![Op::Publish(publish)]);
         let mut replay = Replay::default();
         replay.advance(&written.log, &mut written.report);
         assert_eq!(written.report.violations(), []);

@@ -4,7 +4,7 @@
 //! (`log`), which is the state that the model says it is (`replay`), and every answer must be the model's at
 //! the entry that carried it out (`witness`). Without it: the history alone must be possible (`blackbox`).
 //! Beside them the nodes are watched while they run (`state`, `members`, `disks`, `standing`) and compared
-//! row by row in the end (`convergence`); nothing in the log may be what the leader refuses (`lawful`), and
+//! row by row in the end (`convergence`); nothing in the log may be what the leader refuses (`validate`), and
 //! no schedule publishes twice for one time (`scheduled`), and no copy of a queue has a message twice or
 //! without those before it (`copied`).
 
@@ -15,9 +15,9 @@ mod convergence;
 mod copied;
 mod disks;
 mod facts;
+mod free_space;
 mod handed;
 mod judged;
-mod lawful;
 mod log;
 mod members;
 mod memory;
@@ -25,12 +25,12 @@ mod past;
 mod permitted;
 mod replay;
 mod report;
-mod room;
 mod scheduled;
-mod standing;
+mod stalled_leader;
 mod state;
 #[cfg(test)]
 mod story;
+mod validate;
 mod witness;
 
 use std::rc::Rc;
@@ -73,8 +73,8 @@ pub(crate) struct Checker {
     replay: replay::Replay,
     watch: state::Watch,
     ids: members::Ids,
-    shortages: room::Shortages,
-    standing: standing::Standing,
+    shortages: free_space::Shortages,
+    standing: stalled_leader::StalledLeader,
     disks: disks::Disks,
     report: report::Report,
     witnessed: witness::Checked,
@@ -95,8 +95,8 @@ impl Checker {
             replay: replay::Replay::default(),
             watch: state::Watch::default(),
             ids: members::Ids::default(),
-            shortages: room::Shortages::default(),
-            standing: standing::Standing::default(),
+            shortages: free_space::Shortages::default(),
+            standing: stalled_leader::StalledLeader::default(),
             disks: disks::Disks::default(),
             report: report::Report::default(),
             witnessed: witness::Checked::default(),
@@ -146,7 +146,7 @@ impl Checker {
     /// After the faults are healed and the queues drained: looks at the whole run.
     pub(crate) fn finish(&mut self, world: &World) {
         self.tick(world);
-        lawful::check(&self.log, &mut self.report);
+        validate::check(&self.log, &mut self.report);
         permitted::check(&self.log, &mut self.report);
         let scheduled = self.replay.facts.scheduled.check(world.elapsed(), &mut self.report);
         self.by_check.insert("scheduled-once".to_owned(), scheduled);
@@ -209,7 +209,7 @@ impl Checker {
 mod tests {
     use std::path::Path;
 
-    use quorate_machine::command::{Batch, Tick, Verb};
+    use quorate_machine::command::{Batch, Op, Tick};
 
     use super::*;
     use crate::history::{Answer, Call, Who};
@@ -218,7 +218,7 @@ mod tests {
     fn what_nodes_and_clients_tell_comes_together() {
         let history = Rc::new(History::default());
         let mut checker = Checker::new(Rc::clone(&history));
-        let entry = Batch::new(7, vec![Verb::Tick(Tick {}).into()]).encode();
+        let entry = Batch::new(7, vec![Op::Tick(Tick {}).into()]).encode();
         let told = |checker: &mut Checker, node, life, digest: [u8; 16]| {
             let digest = || Some(digest);
             let applied = Applied {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use quorate_machine::command::{Batch, Caller, Grant, Permission, PutUser, User, Verb};
+use quorate_machine::command::{Batch, Caller, Grant, Op, Permission, PutUser, User};
 
 use super::log::CommittedLog;
 use super::report::Report;
@@ -30,19 +30,19 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
         let Some(bytes) = &entry.bytes else { continue };
         let commands = Batch::decode(bytes.clone()).map_or_else(|_| Vec::new(), |batch| batch.commands);
         for command in commands {
-            let Some(verb) = command.verb else { continue };
+            let Some(op) = command.op else { continue };
             match users.asks(command.caller) {
                 Asks::Nobody => continue, // it is refused
                 Asks::Anybody => {}
                 Asks::Somebody(name, user) => {
                     judged += 1;
-                    if !may(user, &verb) {
-                        let what = format!("entry {index}: {name} may not do this: {verb:?}");
+                    if !may(user, &op) {
+                        let what = format!("entry {index}: {name} may not do this: {op:?}");
                         report.safety("P13", CHECK, entry.at, what);
                     }
                 }
             }
-            if let Verb::PutUser(command) = verb {
+            if let Op::PutUser(command) = op {
                 users.put(command);
             }
         }
@@ -92,21 +92,21 @@ impl Users {
 }
 
 /// What the guest does, by its name and in plain words; the rest is for who may do everything.
-fn may(user: &User, verb: &Verb) -> bool {
-    let (permission, namespace, queue) = match verb {
-        Verb::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
-        Verb::DeleteQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
-        Verb::Purge(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
-        Verb::Publish(one) => (Permission::Publish, &one.namespace, one.queue.as_str()),
-        Verb::Attach(one) => (Permission::Consume, &one.namespace, one.queue.as_str()),
+fn may(user: &User, op: &Op) -> bool {
+    let (permission, namespace, queue) = match op {
+        Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::DeleteQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::Purge(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::Publish(one) => (Permission::Publish, &one.namespace, one.queue.as_str()),
+        Op::Attach(one) => (Permission::Consume, &one.namespace, one.queue.as_str()),
         // Sessions of its own.
-        Verb::OpenProducer(one) => {
+        Op::OpenProducer(one) => {
             return user.grants.iter().filter(|grant| is_there(grant, &one.namespace)).any(|grant| {
                 grant.permissions.contains(&Permission::Publish.into())
                     || grant.permissions.contains(&Permission::Admin.into())
             });
         }
-        Verb::CloseProducer(_) | Verb::Credit(_) | Verb::Detach(_) | Verb::Settle(_) => return true,
+        Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => return true,
         // Of the whole cluster.
         _ => (Permission::Admin, &"*".to_owned(), ""),
     };
@@ -139,7 +139,7 @@ mod tests {
             permissions: vec![permission.into()],
             ..Grant::default()
         };
-        let purge = |name: &str| Verb::Purge(Purge { name: name.into(), ..Purge::default() });
+        let purge = |name: &str| Op::Purge(Purge { name: name.into(), ..Purge::default() });
         let user = User { grants: vec![grant("a*", Permission::Manage)], ..User::default() };
         assert!(may(&user, &purge("ab")) && !may(&user, &purge("b")));
         let other = User { grants: vec![grant("a*", Permission::Peek)], ..User::default() };

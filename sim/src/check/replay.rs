@@ -156,21 +156,21 @@ fn rows_max() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::command::{CreateQueue, DeleteQueue, Settings, Verb};
+    use quorate_machine::command::{CreateQueue, DeleteQueue, Op, Settings};
 
     use super::*;
     use crate::check::story::Written;
 
-    fn create(name: &str) -> Verb {
+    fn create(name: &str) -> Op {
         let settings = Settings::default();
-        Verb::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() })
+        Op::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() })
     }
 
     fn written() -> Written {
         let mut written = Written::default();
         written.apply(Duration::ZERO, 0, None, [0; 16]);
         written.entry(Duration::from_millis(1), vec![create("q"), create("-")]);
-        let delete = Verb::DeleteQueue(DeleteQueue { namespace: String::new(), name: "q".into() });
+        let delete = Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: "q".into() });
         written.entry(Duration::from_millis(2), vec![delete, create("p")]);
         written
     }

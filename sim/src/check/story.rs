@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::{CreatedQueue, MessageState, Meta, Peeked, PeekedMessage, QueueStat};
-use quorate_machine::command::{Batch, Command, Verb};
+use quorate_machine::command::{Batch, Command, Op};
 use quorate_machine::message::Message;
 use quorate_machine::reply::Outcome;
 use quorate_machine::{MemoryStore, apply, read};
@@ -153,7 +153,7 @@ pub(super) struct Written {
 
 impl Written {
     /// Applies an entry at a time of the history, and returns the answers.
-    pub(super) fn entry(&mut self, at: Duration, verbs: Vec<Verb>) -> Vec<Outcome> {
+    pub(super) fn entry(&mut self, at: Duration, verbs: Vec<Op>) -> Vec<Outcome> {
         let time_ms = 1_000_000 + at.as_millis() as u64;
         let bytes = Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode();
         let answers = apply(&mut self.store, &bytes).expect("memory does not fail").replies;

@@ -20,11 +20,11 @@ use crate::summary::{Counts, Figures};
 #[command(name = "quorate-sim", version)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: Cmd,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Cmd {
     /// Runs one seed.
     Run(run::Args),
     /// Runs many seeds, each in a process of its own.
@@ -42,13 +42,13 @@ enum Verb {
 /// Runs the command line. Exit codes: 0 clean, 2 wrong command line, 10 safety, 11 liveness, 12 crash, 13 not
 /// deterministic, 14 not judged.
 pub fn main() -> ExitCode {
-    match Cli::parse().verb {
-        Verb::Run(args) => run::run(args),
-        Verb::Sweep(args) => sweep::run(args),
-        Verb::Drill(args) => drill::run(&args),
-        Verb::Meta(args) => meta::run(args),
-        Verb::Minimise(args) => minimise::run(args),
-        Verb::Mutants(args) => mutants::run(args),
+    match Cli::parse().subcommand {
+        Cmd::Run(args) => run::run(args),
+        Cmd::Sweep(args) => sweep::run(args),
+        Cmd::Drill(args) => drill::run(&args),
+        Cmd::Meta(args) => meta::run(args),
+        Cmd::Minimise(args) => minimise::run(args),
+        Cmd::Mutants(args) => mutants::run(args),
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) const NODES: Range<usize> = 0..3;
 const LOAD: usize = 0;
 const OPERATOR: usize = 1;
 /// All that has to happen happens within this.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Some twenty orders fill the log.
 const LOG_BYTES: u64 = 128 << 10;
@@ -101,7 +101,7 @@ impl Stage {
     }
 
     pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
-        let end = self.world.elapsed() + PATIENCE;
+        let end = self.world.elapsed() + WAIT_TIMEOUT;
         while !is_so(self) {
             self.step()?;
             if self.world.elapsed() > end {

@@ -7,10 +7,10 @@
 //! Not among the faults: damage to LMDB's own pages, which would
 //! end the simulator's process (see `disk::pages`); and purges on demand, for which small logs stand in.
 
-pub mod astray;
 mod clock;
 mod disk;
-pub mod ill;
+pub mod disk_faults;
+pub mod divergence;
 mod ledger;
 mod network;
 mod process;
@@ -19,6 +19,10 @@ pub mod reuse;
 pub mod smoke;
 pub mod spared;
 pub mod unanswered;
+
+// Released names.
+#[doc(hidden)]
+pub use {disk_faults as ill, divergence as astray};
 
 use std::collections::BTreeMap;
 use std::time::Duration;

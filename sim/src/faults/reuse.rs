@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use quorate_simpoint::Bug;
 
-use super::astray::until;
-use super::ill::publish;
+use super::disk_faults::publish;
+use super::divergence::until;
 use crate::disk::{Loss, Turn};
 use crate::interpose;
 use crate::plan::Plan;

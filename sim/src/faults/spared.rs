@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_raft::Replica;
 use quorate_simpoint::Bug;
 
-use super::astray::{self, until};
-use super::{ill, leader};
+use super::divergence::{self, until};
+use super::{disk_faults, leader};
 use crate::disk::Loss;
 use crate::interpose;
 use crate::plan::{Kind, Plan};
@@ -63,9 +63,9 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     let client = Rc::clone(&world.clients[0]);
     match spared {
         Spared::Behind | Spared::Needed => {
-            world.clients[0].assign(move || ill::publish(Rc::clone(&client), None))
+            world.clients[0].assign(move || disk_faults::publish(Rc::clone(&client), None))
         }
-        Spared::NewLeader => world.clients[0].assign(move || astray::publish(Rc::clone(&client))),
+        Spared::NewLeader => world.clients[0].assign(move || divergence::publish(Rc::clone(&client))),
     }
     (0..3).for_each(|node| world.start(node));
     until(&mut world, "a leader", |world| leader(world).is_some())?;

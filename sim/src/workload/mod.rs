@@ -42,7 +42,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 enum Phase {
     Working,
     /// Since then.
-    Ending(Duration),
+    Fatal(Duration),
     Draining,
 }
 
@@ -101,7 +101,7 @@ impl Workload {
                     self.kill_or_start(world, id);
                 }
             }
-            Phase::Ending(since) => {
+            Phase::Fatal(since) => {
                 let ended = (0..self.hosts.len()).all(|id| self.shared.has_ended(id));
                 if ended || world.elapsed() > since + ENDING {
                     self.drain(world);
@@ -119,7 +119,7 @@ impl Workload {
         }
         self.shared.history.note("the clients come to their end");
         self.shared.stop();
-        self.phase = Phase::Ending(world.elapsed());
+        self.phase = Phase::Fatal(world.elapsed());
         for id in 0..self.hosts.len() {
             if !self.hosts[id].up {
                 self.launch(world, id);

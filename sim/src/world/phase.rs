@@ -1,7 +1,7 @@
 //! The life of a node's process, and its end.
 
 use quorate_node::StartError;
-use quorate_raft::Ending;
+use quorate_raft::Fatal;
 
 /// Where a node's process is in its life.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,13 +65,13 @@ impl Ended {
         Self { cause, says: e.to_string() }
     }
 
-    pub(super) fn while_it_ran(why: &Ending) -> Self {
+    pub(super) fn while_it_ran(why: &Fatal) -> Self {
         let cause = match why {
-            Ending::Damaged(_) => Cause::Damaged,
-            Ending::Removed { .. } => Cause::Removed,
-            Ending::Differs { .. } => Cause::Differs,
-            Ending::Recovers { .. } => Cause::Recovers,
-            Ending::Failed(_) | Ending::TooLarge { .. } | Ending::Unreadable { .. } => Cause::Other,
+            Fatal::Damaged(_) => Cause::Damaged,
+            Fatal::Removed { .. } => Cause::Removed,
+            Fatal::Differs { .. } => Cause::Differs,
+            Fatal::Recovers { .. } => Cause::Recovers,
+            Fatal::Failed(_) | Fatal::TooLarge { .. } | Fatal::Unreadable { .. } => Cause::Other,
         };
         Self { cause, says: why.to_string() }
     }

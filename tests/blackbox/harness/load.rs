@@ -18,7 +18,7 @@ const KEYS: u8 = 4;
 /// Between two calls of a publisher or the reader: the workers keep up with that.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A cluster without faults does anything within this.
-const PATIENCE: Duration = s(90);
+const WAIT_TIMEOUT: Duration = s(90);
 
 /// See the module.
 pub struct Load {
@@ -63,7 +63,7 @@ impl Load {
             let history = history.lock();
             (history.publishes.len(), history.leases.len())
         };
-        until("the work to go on", PATIENCE, || {
+        until("the work to go on", WAIT_TIMEOUT, || {
             let history = history.lock();
             let stored = history.publishes[publishes..].iter().filter(|one| matches!(one.2, Outcome::At(_)));
             let is_back = |key| stored.clone().filter(|(_, order, _)| order.0 == key).count() >= 5;
@@ -81,7 +81,9 @@ impl Load {
         let Self { shared, publishers, runtime } = self;
         shared.is_over.store(true, Ordering::SeqCst);
         publishers.into_iter().for_each(|publisher| runtime.block_on(publisher).expect("no panic"));
-        until("all orders to be done", PATIENCE, || (cluster.stat("orders", "length") == 0).then_some(()));
+        until("all orders to be done", WAIT_TIMEOUT, || {
+            (cluster.stat("orders", "length") == 0).then_some(())
+        });
         let [stored, done] = ["orders", "done"].map(|queue| runtime.block_on(shared.all_of(queue)));
         drop(runtime);
         let done = done.into_iter().map(|(_, order)| order).collect();

@@ -31,7 +31,7 @@ const INPUTS: u64 = 20_000;
 /// Of these one is a connection that does not speak gRPC.
 const RAW: u64 = 20;
 /// A call that the node keeps open is let go of after this.
-const PATIENCE: Duration = Duration::from_millis(200);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 const CALLERS: u64 = 48;
 /// Beyond what the node takes when it has seen a tenth.
 const GROWTH_MAX: u64 = 48 * MIB;
@@ -99,7 +99,7 @@ async fn answer(mut channel: Channel, path: &str, body: Vec<u8>, token: &str) ->
             code => format!("{code:?}"),
         })
     };
-    tokio::time::timeout(PATIENCE, answer).await.ok()?
+    tokio::time::timeout(WAIT_TIMEOUT, answer).await.ok()?
 }
 
 /// Publishes one message after the other, where no call of chance sets quotas; how many, and the longest time

@@ -10,7 +10,7 @@ use super::grammar::{damage, one_of};
 use crate::harness::frames::{ACK, DATA, END_HEADERS, HEADERS, PING, connect, frame, headers};
 
 /// A node that is content keeps the connection: nobody waits for it longer.
-const PATIENCE: Duration = Duration::from_millis(5);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// What goes wrong, by port; the port of HTTP is the last one.
 pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
@@ -22,7 +22,7 @@ pub fn talk(addresses: &[String; 3], random: &mut SmallRng) {
     };
     // A node that has had enough of a caller closes the connection, also while it is made.
     let Ok(mut connection) = connect(&addresses[port]) else { return };
-    let _ = connection.set_read_timeout(Some(PATIENCE));
+    let _ = connection.set_read_timeout(Some(WAIT_TIMEOUT));
     if connection.write_all(&bytes).is_ok() {
         while connection.read(&mut [0; 4096]).is_ok_and(|read| read > 0) {}
     }

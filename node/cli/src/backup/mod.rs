@@ -14,13 +14,13 @@ pub(super) use verify::EXAMPLES;
 use crate::Failure;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Read a whole backup, check it, and say what it is of.
     Verify(verify::Args),
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Verify(args) => verify::run(args).await,
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Verify(args) => verify::run(args).await,
     }
 }

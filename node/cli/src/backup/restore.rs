@@ -98,7 +98,7 @@ fn failed(error: &StartError) -> Failure {
             format!("{} has the data of a node", path.display()),
             "give --data-dir an empty directory",
         ),
-        StartError::Storage(Error::NoRoomForSnapshot { needed_bytes, free_bytes, .. }) => {
+        StartError::Storage(Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. }) => {
             let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);
             Failure::new(format!("the backup needs about {needed}, and {free} are free"), ROOM)
         }

@@ -20,7 +20,7 @@ use report::Report;
 use workflow::Workflow;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Producers only.
     #[command(after_help = "\
 Examples:
@@ -69,7 +69,7 @@ Examples:
 /// Producers of a workflow hold back while so many messages wait for a worker.
 const WAITING: u32 = 512;
 /// A run whose consumers receive nothing for so long has lost something.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The load. Makes queues of its own and deletes them at the end.
 #[derive(clap::Args, Clone)]
@@ -114,17 +114,17 @@ impl Args {
             waiting: None,
             warmup: self.warmup,
             measured: Duration::from_secs(self.seconds),
-            patience: PATIENCE,
+            patience: WAIT_TIMEOUT,
         }
     }
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    let (args, work) = match verb {
-        Verb::Publish(args) => (args, Work::Publish),
-        Verb::Receive { messages, args } => (args, Work::Receive(messages)),
-        Verb::Pipeline(args) => (args, Work::Pipeline),
-        Verb::Transact(args) => (args, Work::Transact),
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    let (args, work) = match subcommand {
+        Cmd::Publish(args) => (args, Work::Publish),
+        Cmd::Receive { messages, args } => (args, Work::Receive(messages)),
+        Cmd::Pipeline(args) => (args, Work::Pipeline),
+        Cmd::Transact(args) => (args, Work::Transact),
     };
     if work != Work::Publish && args.consumers < args.queues {
         return Err(Failure::usage(

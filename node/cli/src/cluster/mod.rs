@@ -16,7 +16,7 @@ use super::output::{Format, print_json, print_line};
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Whether there is a majority, and how many members may fail; then each member.
     #[command(after_help = "\
 Examples:
@@ -115,7 +115,7 @@ Examples:
     quorate cluster recover plan -o json
 "
     )]
-    Recover(recover::Verb),
+    Recover(recover::Cmd),
     /// Write a backup of everything that is acknowledged, while the cluster runs.
     #[cfg(feature = "node")]
     Backup(crate::backup::make::Args),
@@ -128,7 +128,7 @@ Examples:
     Scrub(upkeep::Scrub),
     /// How far a rolling upgrade is, and its last step.
     #[command(subcommand, after_help = upgrade::EXAMPLES)]
-    Upgrade(upgrade::Verb),
+    Upgrade(upgrade::Cmd),
     /// Which versions of the replicated data the members' programs read, and which one is active.
     #[command(after_help = "\
 Examples:
@@ -147,17 +147,17 @@ Examples:
     },
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Status { watch, options } => status::run(watch, &options).await,
-        Verb::TransferLeader { name, options } => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Status { watch, options } => status::run(watch, &options).await,
+        Cmd::TransferLeader { name, options } => {
             let leader = options.client()?.cluster().transfer_leader(name.as_deref()).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
                 Format::Table => print_line(&format!("{leader} leads")),
             }
         }
-        Verb::Drain { name, options } => {
+        Cmd::Drain { name, options } => {
             let cluster = options.client()?.cluster();
             cluster.drain(&name).await?;
             let seen = cluster.members().await?;
@@ -170,30 +170,30 @@ pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
                 Format::Table => print_line(&format!("{name} lets others lead and can be taken down")),
             }
         }
-        Verb::Undrain { name, options } => {
+        Cmd::Undrain { name, options } => {
             options.client()?.cluster().undrain(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "undrained": name })),
                 Format::Table => print_line(&format!("{name} may lead again")),
             }
         }
-        Verb::Recover(verb) => recover::run(verb).await,
+        Cmd::Recover(subcommand) => recover::run(subcommand).await,
         #[cfg(feature = "node")]
-        Verb::Backup(args) => Box::pin(crate::backup::make::run(args)).await,
+        Cmd::Backup(args) => Box::pin(crate::backup::make::run(args)).await,
         #[cfg(feature = "node")]
-        Verb::Restore(args) => Box::pin(crate::backup::restore::run(args)).await,
-        Verb::Compact(args) => upkeep::compact(args).await,
-        Verb::Scrub(args) => upkeep::scrub(args).await,
-        Verb::Upgrade(verb) => upgrade::run(verb).await,
-        Verb::Shrink { to, options } => shrink::run(to, &options).await,
-        Verb::Remove { name, options } => {
+        Cmd::Restore(args) => Box::pin(crate::backup::restore::run(args)).await,
+        Cmd::Compact(args) => upkeep::compact(args).await,
+        Cmd::Scrub(args) => upkeep::scrub(args).await,
+        Cmd::Upgrade(subcommand) => upgrade::run(subcommand).await,
+        Cmd::Shrink { to, options } => shrink::run(to, &options).await,
+        Cmd::Remove { name, options } => {
             options.client()?.cluster().remove(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "removed": name })),
                 Format::Table => print_line(&format!("{name} is no member any more")),
             }
         }
-        Verb::Version { raise, options } => {
+        Cmd::Version { raise, options } => {
             let cluster = options.client()?.cluster();
             let raised = if raise { cluster.raise_version(None).await? } else { 0 };
             let mut seen = cluster.version().await?;

@@ -9,7 +9,7 @@ use crate::output::{Format, print_json, print_line, print_table};
 use crate::table::{table, verdict};
 
 #[derive(clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Cmd {
     /// Who answers, whose log is the longest, and what would be lost.
     #[command(after_help = "\
 Examples:
@@ -41,13 +41,13 @@ again with their data.
     },
 }
 
-pub(crate) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Plan { options } => {
+pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Plan { options } => {
             let survivors = options.client()?.cluster().survivors().await?;
             plan(&survivors, options.output)
         }
-        Verb::Apply { name, options } => {
+        Cmd::Apply { name, options } => {
             options.client()?.cluster().recover(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),

@@ -16,7 +16,7 @@ Examples:
 ";
 
 #[derive(clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Cmd {
     /// Which members still run the former program, and whether the upgrade can be finalized.
     #[command(after_help = EXAMPLES)]
     Status {
@@ -31,11 +31,11 @@ pub(crate) enum Verb {
     },
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    let (Verb::Status { options } | Verb::Finalize { options }) = &verb;
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    let (Cmd::Status { options } | Cmd::Finalize { options }) = &subcommand;
     let cluster = options.client()?.cluster();
     let mut upgrade = Upgrade::of(&cluster.version().await?);
-    if matches!(verb, Verb::Finalize { .. }) {
+    if matches!(subcommand, Cmd::Finalize { .. }) {
         // By its number, so that a member with the former program is an error.
         upgrade.active = cluster.raise_version(Some(upgrade.target)).await?;
     }

@@ -42,14 +42,14 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     }
     let count = many(steps.len() as u64, "change");
     for Step { path, action, changes } in steps {
-        let ((verb, kind), name) = (words(&action), path.join("/"));
-        let title = format!("{verb} {kind} {name}");
+        let ((subcommand, kind), name) = (words(&action), path.join("/"));
+        let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
             carry_out(&client, &path, action).await.map_err(|error| Failure::from(error).about(&title))?;
         }
         match options.output {
             Format::Json => print_json(
-                &json!({ "action": verb, "kind": kind, "name": name, "changes": changes, "done": !dry_run }),
+                &json!({ "action": subcommand, "kind": kind, "name": name, "changes": changes, "done": !dry_run }),
             ),
             Format::Table => print_line(&changes.iter().fold(title, |text, line| text + "\n  " + line)),
         }?;

@@ -18,7 +18,7 @@ use super::units::{bytes_for_people, ms, rfc3339};
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Create a queue. Repeating it with the same settings is no error.
     Create(create::Args),
     /// All queues, in the order of their names.
@@ -80,20 +80,20 @@ pub(super) struct Named {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => create::run(args).await,
-        Verb::List { watch, options } => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => create::run(args).await,
+        Cmd::List { watch, options } => {
             let queues = watch.client(&options)?.queues();
             watch.show(&options, async |frame: &mut Frame| list(&queues.list().await?, frame)).await
         }
-        Verb::Show { name, watch, options } => {
+        Cmd::Show { name, watch, options } => {
             let queues = watch.client(&options)?.queues();
             watch.show(&options, async |frame: &mut Frame| show(queues.show(&name).await?, frame)).await
         }
-        Verb::Update(args) => update::run(args).await,
-        Verb::Purge(named) => purge(named).await,
-        Verb::Delete(named) => delete(named).await,
+        Cmd::Update(args) => update::run(args).await,
+        Cmd::Purge(named) => purge(named).await,
+        Cmd::Delete(named) => delete(named).await,
     }
 }
 

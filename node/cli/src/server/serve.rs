@@ -9,7 +9,7 @@ use quorate_node::config::Invalid;
 use quorate_node::descriptors;
 use quorate_node::service::traces::Traces;
 use quorate_node::{Components, Config, Node, StartError, pod};
-use quorate_raft::Ending;
+use quorate_raft::Fatal;
 use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
@@ -296,7 +296,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let _watchdog = systemd::watchdog();
     let ended = loop {
         let ended = serve(&config, &parts, backups.clone(), recent.clone(), &stop).await?;
-        let Err(Ending::Recovers { .. }) = &ended else { break ended };
+        let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is the only member now, with the log that it had");
     };
@@ -305,7 +305,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
     let Err(why) = ended else { return Ok(()) };
     let begin_anew = async || pod::begin_anew(&config).map_err(StartError::from);
-    if matches!(why, Ending::Removed { .. }) && once_let_go(begin_anew).await? {
+    if matches!(why, Fatal::Removed { .. }) && once_let_go(begin_anew).await? {
         return Err(Failure::new(why.to_string(), "start it again: in this pod it joins as a new member"));
     }
     Err(failed(&name, config.pod_uid.is_some(), &why))
@@ -318,7 +318,7 @@ async fn serve(
     backups: Option<Schedule>,
     recent: Arc<Recent>,
     stop: &NodeStop,
-) -> Result<Result<(), Ending>, Failure> {
+) -> Result<Result<(), Fatal>, Failure> {
     let node = tokio::select! {
         biased;
         () = stop.asked() => return Ok(Ok(())),
@@ -336,7 +336,7 @@ async fn serve(
     };
     drop(backups);
     // Whoever is to go on needs the time to close its files.
-    if matches!(&ended, Err(why) if !matches!(why, Ending::Recovers { .. })) {
+    if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. })) {
         end_in_time();
     }
     tracing::info!("stopping");
@@ -393,8 +393,8 @@ fn wrong(e: settings::Error) -> Failure {
 }
 
 /// A node that cannot go on.
-fn failed(name: &str, is_in_pod: bool, why: &Ending) -> Failure {
-    if let Ending::Removed { .. } = why {
+fn failed(name: &str, is_in_pod: bool, why: &Fatal) -> Failure {
+    if let Fatal::Removed { .. } = why {
         let action = match is_in_pod {
             true => "if it is to be a member again, delete its pod: in the next one it joins as a new member",
             false => {
@@ -403,15 +403,15 @@ fn failed(name: &str, is_in_pod: bool, why: &Ending) -> Failure {
         };
         return Failure { code: REMOVED, ..Failure::new(why.to_string(), action) };
     }
-    if let Ending::Unreadable { .. } = why {
+    if let Fatal::Unreadable { .. } = why {
         let action = "start the node again with a program of the version that the other nodes run; its data is as it was";
         return Failure { code: UNREADABLE, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
-    if let Ending::Differs { .. } = why {
+    if let Fatal::Differs { .. } = why {
         let action = "look at its memory and disk; remove the member and let it join as a new one, with an empty data directory";
         return Failure { code: DIFFERS, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
-    if let Ending::TooLarge { .. } = why {
+    if let Fatal::TooLarge { .. } = why {
         let action = "start it again: it follows whom the others have elected. Report it, since no entry should be so large";
         return Failure::new(format!("{name} has stopped: {why}"), action);
     }

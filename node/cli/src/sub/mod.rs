@@ -18,7 +18,7 @@ use super::table::table;
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum Cmd {
     /// Add a subscription to a queue. Repeating it with the same settings is no error.
     Create(create::Args),
     /// The subscriptions of a queue, in the order of their names.
@@ -98,32 +98,32 @@ pub(super) struct Named {
     options: Options,
 }
 
-pub(super) async fn run(verb: Verb) -> Result<(), Failure> {
-    match verb {
-        Verb::Create(args) => create::run(args).await,
-        Verb::List { queue, watch, options } => {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Create(args) => create::run(args).await,
+        Cmd::List { queue, watch, options } => {
             let subs = watch.client(&options)?.subscriptions(queue);
             watch.show(&options, async |frame: &mut Frame| list(&subs.list().await?, frame)).await
         }
-        Verb::Show { queue, name, watch, options } => {
+        Cmd::Show { queue, name, watch, options } => {
             let client = watch.client(&options)?;
             let look = async |frame: &mut Frame| show(&find(&client, &queue, &name).await?, frame);
             watch.show(&options, look).await
         }
-        Verb::Update(args) => update::run(args).await,
-        Verb::Delete(named) => {
+        Cmd::Update(args) => update::run(args).await,
+        Cmd::Delete(named) => {
             named.options.client()?.subscriptions(&named.queue).delete(&named.name).await?;
             done(&named, "deleted")
         }
-        Verb::Pause(named) => {
+        Cmd::Pause(named) => {
             named.options.client()?.subscriptions(&named.queue).pause(&named.name).await?;
             done(&named, "paused")
         }
-        Verb::Resume(named) => {
+        Cmd::Resume(named) => {
             named.options.client()?.subscriptions(&named.queue).resume(&named.name).await?;
             done(&named, "resumed")
         }
-        Verb::Seek(args) => seek::run(args).await,
+        Cmd::Seek(args) => seek::run(args).await,
     }
 }
 

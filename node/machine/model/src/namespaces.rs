@@ -96,9 +96,9 @@ impl Naive {
             token: space.floor.token.max(space.top.token),
         };
         self.spaces.remove(name);
-        let formers = self.former.len();
+        let tombstones = self.former.len();
         self.former.retain(|path, _| parts(path).0 != name);
-        self.unswept |= self.former.len() < formers;
+        self.unswept |= self.former.len() < tombstones;
         self.former_spaces.insert(name.into(), (ends, space.last_version));
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_first};
 use crate::namespaces::{check, path};
 
 /// Names of deleted queues that are remembered one by one.
-const FORMER_NAMES_MAX: usize = 100_000;
+const TOMBSTONES_MAX: usize = 100_000;
 
 impl Naive {
     pub(crate) fn create(&mut self, command: &CreateQueue) -> Outcome {
@@ -122,7 +122,7 @@ impl Naive {
         self.set_space(namespace, space);
         self.deletions += 1;
         self.former.insert(path(namespace, name), (self.deletions, ends));
-        if self.former.len() <= FORMER_NAMES_MAX {
+        if self.former.len() <= TOMBSTONES_MAX {
             return Ok(());
         }
         let oldest = self.former.iter().min_by_key(|(_, (number, _))| *number).map(|(name, _)| name.clone());

@@ -18,12 +18,12 @@ const ADMIN: i32 = 6;
 impl Naive {
     /// Carries out a command if whoever asked for it is still who it was.
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
-        let verb = command.verb.as_ref()?;
+        let op = command.op.as_ref()?;
         let is_same = command.caller.is_none_or(|caller| match caller.user {
             0 => caller.revision == u64::from(!self.users.is_empty()),
             id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),
         });
-        let outcome = if is_same { self.carry_out(verb) } else { Err(Refusal::AccessChanged) };
+        let outcome = if is_same { self.carry_out(op) } else { Err(Refusal::AccessChanged) };
         self.note_act(command, &outcome);
         Some(outcome)
     }
@@ -63,7 +63,7 @@ fn can_do_everything(user: &User) -> bool {
     gets_in && user.grants.iter().any(|grant| grant.namespace == ALL && grant.permissions.contains(&ADMIN))
 }
 
-pub(crate) fn lawful(command: &PutUser) -> Result<(), Refusal> {
+pub(crate) fn validate(command: &PutUser) -> Result<(), Refusal> {
     require(is_name(&command.name), "name")?;
     let Some(user) = &command.user else { return Ok(()) };
     require(user.encoded_len() <= USER_BYTES_MAX, "user")?;

@@ -1,6 +1,5 @@
 //! Every structural invariant of the state, checked by a scan: for tests and the simulator, after any entry.
 
-mod former;
 mod kv;
 mod lanes;
 mod messages;
@@ -10,6 +9,7 @@ mod retain;
 mod routes;
 mod sessions;
 mod subs;
+mod tombstone;
 mod trace;
 mod users;
 mod view;
@@ -36,7 +36,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
         ensure(view.subs.contains_key(&id), || format!("{id:?} was deleted and still looks"))?;
     }
     routes::check(store, &view)?;
-    former::check(store, &view)?;
+    tombstone::check(store, &view)?;
     sessions::check(store, &view)?;
     producers::check(store, &mut view)?;
     users::check(store)?;

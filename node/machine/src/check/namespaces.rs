@@ -41,10 +41,10 @@ pub(super) fn count(
 /// Whatever has quotas has a name, and no name is former and taken.
 pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let named = scan(store, &key::all(Table::NamespaceName))?;
-    let formers = scan(store, &key::all(Table::FormerNamespace))?;
+    let tombstones = scan(store, &key::all(Table::NamespaceTombstone))?;
     let all: Namespaces = row::get(store, &key::namespaces()).map_err(failed)?.unwrap_or_default();
-    let counted = (named.len() as u64, formers.len() as u64);
-    ensure((all.count, all.formers) == counted && all.formers <= NAMESPACES_MAX, || {
+    let counted = (named.len() as u64, tombstones.len() as u64);
+    ensure((all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX, || {
         format!("{all:?} is stored, and there are {counted:?}")
     })?;
     let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
@@ -52,7 +52,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     for (key, value) in &named {
         let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "a namespace without an id")?;
         ensure(known.insert(id) && id <= ids.last_namespace, || format!("the namespace {id} is not new"))?;
-        let is_former = formers.iter().any(|(former, _)| former[1..] == key[1..]);
+        let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
         ensure(!is_former, || format!("the name of namespace {id} is a former one"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {

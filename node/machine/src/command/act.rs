@@ -2,7 +2,7 @@
 
 /// On whose word a command was proposed, if it is an administrative act: it is recorded with that.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct By {
+pub struct Actor {
     /// Name of the user; empty: anybody, since there are no users.
     #[prost(string, tag = "1")]
     pub user: String,
@@ -13,7 +13,7 @@ pub struct By {
 
 /// Records an act that is not done by commands: a change of the members, or of the active version.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct Note {
+pub struct RecordAudit {
     /// What was done.
     #[prost(enumeration = "Act", tag = "1")]
     pub act: i32,
@@ -33,7 +33,7 @@ pub struct Recorded {
     pub time_ms: u64,
     /// By whom.
     #[prost(message, required, tag = "2")]
-    pub by: By,
+    pub by: Actor,
     /// What was done.
     #[prost(enumeration = "Act", tag = "3")]
     pub act: i32,

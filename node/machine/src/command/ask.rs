@@ -1,16 +1,16 @@
 //! Which command has which reply.
 
 use super::{
-    Attach, CloseProducer, CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Note,
-    OpenProducer, Pause, Publish, Purge, PutNamespace, PutUser, Reschedule, Seek, Settle, Transact, Unpark,
-    UpdateQueue, UpdateSub, Verb,
+    Attach, CloseProducer, CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Op, OpenProducer,
+    Pause, Publish, Purge, PutNamespace, PutUser, RecordAudit, Reschedule, Seek, Settle, Transact, Unpark,
+    UpdateQueue, UpdateSub,
 };
 use crate::reply::{
     Attached, PositionRun, ProducerOpened, QueueCreated, Reply, Settled, SubCreated, Transacted, Unparked,
 };
 
 /// A command with a reply of its own.
-pub trait Ask: Into<Verb> {
+pub trait Ask: Into<Op> {
     /// What it is answered when it took effect.
     type Reply;
 
@@ -21,7 +21,7 @@ pub trait Ask: Into<Verb> {
 macro_rules! asks {
     ($($command:ident => $of:ty: $pattern:pat => $reply:expr;)*) => {
         $(
-            impl From<$command> for Verb {
+            impl From<$command> for Op {
                 fn from(command: $command) -> Self {
                     Self::$command(command)
                 }
@@ -56,7 +56,7 @@ asks! {
     Unpark => Unparked: Reply::Unparked { messages, job } => Unparked { messages, job };
     PutUser => u64: Reply::Updated { revision } => revision;
     PutNamespace => u64: Reply::Updated { revision } => revision;
-    Note => (): Reply::Done => ();
+    RecordAudit => (): Reply::Done => ();
     OpenProducer => ProducerOpened: Reply::ProducerOpened(opened) => opened;
     CloseProducer => (): Reply::Done => ();
     Publish => Vec<PositionRun>: Reply::Published { positions } => positions;

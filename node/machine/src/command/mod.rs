@@ -20,7 +20,7 @@ mod subscription;
 mod transact;
 mod user;
 
-pub use act::{Act, By, Note, Recorded};
+pub use act::{Act, Actor, RecordAudit, Recorded};
 pub use ask::Ask;
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
@@ -52,9 +52,9 @@ pub struct Batch {
     pub commands: Vec<Command>,
 }
 
-impl From<Verb> for Command {
-    fn from(verb: Verb) -> Self {
-        Self { verb: Some(verb), caller: None, by: None }
+impl From<Op> for Command {
+    fn from(op: Op) -> Self {
+        Self { op: Some(op), caller: None, by: None }
     }
 }
 
@@ -75,21 +75,21 @@ impl Batch {
 pub struct Command {
     /// What to do. A batch with a verb that is not known cannot be read.
     #[prost(
-        oneof = "Verb",
+        oneof = "Op",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
-    pub verb: Option<Verb>,
+    pub op: Option<Op>,
     /// Who asked for it; none: the leader itself.
     #[prost(message, optional, tag = "100")]
     pub caller: Option<Caller>,
     /// The same in words, if it is an administrative act.
     #[prost(message, optional, tag = "101")]
-    pub by: Option<By>,
+    pub by: Option<Actor>,
 }
 
 /// The verbs; each is carried out by the file of its name in `ops/`.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Verb {
+pub enum Op {
     /// Creates a queue.
     #[prost(message, tag = "1")]
     CreateQueue(CreateQueue),
@@ -164,17 +164,17 @@ pub enum Verb {
     PutNamespace(PutNamespace),
     /// Records an act that was done otherwise.
     #[prost(message, tag = "25")]
-    Note(Note),
+    RecordAudit(RecordAudit),
     /// Goes on after data was lost.
     #[prost(message, tag = "26")]
     BeginEpoch(BeginEpoch),
 }
 
-/// See [`Verb::Tick`].
+/// See [`Op::Tick`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Tick {}
 
-/// See [`Verb::GiveNodeIds`].
+/// See [`Op::GiveNodeIds`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct GiveNodeIds {
     /// The highest id among the members: the first ones got theirs before there was a log.
@@ -185,7 +185,7 @@ pub struct GiveNodeIds {
     pub count: u64,
 }
 
-/// See [`Verb::BeginEpoch`].
+/// See [`Op::BeginEpoch`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct BeginEpoch {
     /// Positions, tokens, versions of keys and ids of sessions are at least this from then on: above all that
@@ -194,7 +194,7 @@ pub struct BeginEpoch {
     pub numbers_from: u64,
 }
 
-/// See [`Verb::RaiseVersion`].
+/// See [`Op::RaiseVersion`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RaiseVersion {
     /// The version that is active from then on, if it is above the one that is.

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::{Batch, Command, Verb};
+use super::{Batch, Command, Op};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
 use crate::reply::Refusal;
 use crate::weight::weight;
@@ -27,7 +27,7 @@ impl Measured {
     /// It is longer than any command may be.
     pub fn of(command: impl Into<Command>) -> Result<Self, Refusal> {
         let command = command.into();
-        let weight = command.verb.as_ref().map_or(0, weight);
+        let weight = command.op.as_ref().map_or(0, weight);
         let bytes = command.encoded_len();
         Refusal::unless_at_most("request", bytes, COMMAND_BYTES_MAX, "bytes encoded")?;
         Ok(Self { command, bytes, weight })
@@ -44,8 +44,8 @@ impl Measured {
     }
 
     /// The command itself.
-    pub fn verb(&self) -> Option<&Verb> {
-        self.command.verb.as_ref()
+    pub fn op(&self) -> Option<&Op> {
+        self.command.op.as_ref()
     }
 }
 
@@ -75,12 +75,11 @@ mod tests {
     fn packing_is_encoding_and_sizes_are_exact() {
         let publish = |bytes: usize| {
             let (lengths, messages) = Publish::pack(&[vec![7; bytes], Vec::new()]);
-            Verb::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
+            Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
         };
-        let create = Verb::CreateQueue(CreateQueue { name: "x".repeat(90), ..CreateQueue::default() });
-        let verbs = [Verb::Tick(Tick {}), publish(3), create, publish(100_000)];
-        let sized: Vec<Measured> =
-            verbs.iter().cloned().map(|verb| Measured::of(verb).expect("short")).collect();
+        let create = Op::CreateQueue(CreateQueue { name: "x".repeat(90), ..CreateQueue::default() });
+        let verbs = [Op::Tick(Tick {}), publish(3), create, publish(100_000)];
+        let sized: Vec<Measured> = verbs.iter().cloned().map(|op| Measured::of(op).expect("short")).collect();
         let commands = verbs.map(Command::from).to_vec();
         let encoded = Batch::new(u64::MAX, commands).encode();
         let packed = Batch::pack(FORMAT_VERSION, u64::MAX, &sized);
@@ -93,7 +92,7 @@ mod tests {
     fn what_is_longer_than_any_command_is_refused() {
         let long = |bytes: usize| {
             let messages = Bytes::from(vec![0; bytes]);
-            Measured::of(Verb::Publish(Publish { messages, ..Publish::default() }))
+            Measured::of(Op::Publish(Publish { messages, ..Publish::default() }))
         };
         assert!(long(COMMAND_BYTES_MAX - 100).is_ok());
         assert!(matches!(long(COMMAND_BYTES_MAX), Err(Refusal::Invalid { field: "request", .. })));

@@ -14,9 +14,9 @@ use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES
 use crate::message::{DELAYED, EXPIRES, IDENTIFIED, KEYED, Message, PRIORITISED, attributes};
 use crate::reply::{PositionRun, Refusal};
 use crate::store::{Store, StoreError};
+use crate::subs::capacity::{check_room, make_room};
 use crate::subs::chunks::{expiries, note_expiry};
-use crate::subs::look::look_at_new;
-use crate::subs::room::{check_room, make_room};
+use crate::subs::scan::look_at_new;
 use crate::subs::skip::skip_lost;
 use crate::subs::{retain, sweep, trace};
 use crate::tables::chunk::{Chunk, Columns};

@@ -12,7 +12,7 @@ use crate::subs::{filter, forward};
 use crate::tables::row::{self, Ids, Queue};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
-use crate::{former, quotas, routes, settings};
+use crate::{quotas, routes, settings, tombstone};
 
 pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
@@ -42,7 +42,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     tx.put_message(&key::ids(), &ids)?;
     counts.queues += 1;
     counts.subscriptions += 1;
-    let former = former::take(tx, &mut counts, namespace, name)?;
+    let former = tombstone::take(tx, &mut counts, namespace, name)?;
     *tx.namespace(namespace)? = counts;
 
     let created_at_ms = tx.now_ms;

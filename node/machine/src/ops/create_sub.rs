@@ -9,7 +9,7 @@ use crate::lookup;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError};
-use crate::subs::{filter, forward, look};
+use crate::subs::{filter, forward, scan};
 use crate::tables::row::{self, Sub};
 use crate::tables::{QueueId, SubId, chunk, key};
 use crate::tx::Tx;
@@ -89,7 +89,7 @@ pub(super) fn begin_to_look<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(
         return Ok(());
     }
     tx.rows.insert(&key::looking(id), Bytes::new())?;
-    let (from, to) = look::catch_up(tx, id)?;
+    let (from, to) = scan::catch_up(tx, id)?;
     tx.did(Kind::Begun, id, from, to);
     Ok(())
 }

@@ -3,7 +3,6 @@
 
 use crate::command::DeleteQueue;
 use crate::error::Done;
-use crate::former;
 use crate::lookup;
 use crate::names::Name;
 use crate::reply::Reply;
@@ -12,6 +11,7 @@ use crate::store::{Read, Store};
 use crate::subs::following;
 use crate::tables::row::{Queue, Sub};
 use crate::tables::{Key, SubId, Table, key};
+use crate::tombstone;
 use crate::tx::Tx;
 
 pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) -> Done {
@@ -46,7 +46,7 @@ pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) 
     let mut counts = *tx.namespace(id.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
     counts.queues = counts.queues.saturating_sub(1);
-    former::keep(tx, &mut counts, id.namespace, name, (next_position, next_token))?;
+    tombstone::keep(tx, &mut counts, id.namespace, name, (next_position, next_token))?;
     *tx.namespace(id.namespace)? = counts;
     tx.rows.insert(&key::garbage_queue(id), bytes::Bytes::new())?;
     for seat in seats {

@@ -7,12 +7,12 @@ use crate::effect::Effect;
 use crate::error::Done;
 use crate::reply::Reply;
 use crate::store::Store;
-use crate::subs::{following, leaving};
+use crate::subs::{following, session_end};
 use crate::tx::Tx;
 
 pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
     let sub = current(tx, command.consumer, command.generation)?;
-    leaving::begin(tx, sub, command.consumer, command.died)?;
+    session_end::begin(tx, sub, command.consumer, command.died)?;
     following::forget(tx, command.consumer)?;
     tx.effects.push(Effect::Ended { consumer: command.consumer });
     tx.touch(sub);

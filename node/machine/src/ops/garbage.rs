@@ -95,7 +95,7 @@ fn sweep_one<S: Store>(
         }
         Some(11) => {
             let namespace = fields.u32()?;
-            vec![key::formers(namespace), key::former_orders(namespace)]
+            vec![key::tombstones(namespace), key::tombstone_orders(namespace)]
         }
         Some(12) => return trace::trim(tx, fields.queue()?, until),
         _ => {

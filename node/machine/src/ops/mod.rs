@@ -1,4 +1,4 @@
-//! The verbs, one file each, of commands that are [`crate::lawful()`]. An operation checks everything before
+//! The verbs, one file each, of commands that are [`crate::validate()`]. An operation checks everything before
 //! it writes anything, so that a refused command changes nothing.
 
 mod append;

@@ -50,11 +50,11 @@ fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, quotas: Quotas) -> Resul
     if all.count >= NAMESPACES_MAX {
         return Err(Refusal::LimitReached { what: "namespaces", limit: NAMESPACES_MAX }.into());
     }
-    let former_key = key::former_namespace(name);
-    let former: Option<Ends> = row::get(&tx.rows, &former_key)?;
+    let tombstone_key = key::namespace_tombstone(name);
+    let former: Option<Ends> = row::get(&tx.rows, &tombstone_key)?;
     if former.is_some() {
-        tx.rows.delete(&former_key)?;
-        all.formers = all.formers.saturating_sub(1);
+        tx.rows.delete(&tombstone_key)?;
+        all.tombstones = all.tombstones.saturating_sub(1);
     }
     all.count += 1;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
@@ -78,15 +78,15 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
     all.count = all.count.saturating_sub(1);
     let floor = all.floor.unwrap_or_default();
     if row.ends().max(floor) != floor {
-        tx.put_message(&key::former_namespace(name), &row.ends())?;
-        all.formers += 1;
-        if all.formers > NAMESPACES_MAX {
+        tx.put_message(&key::namespace_tombstone(name), &row.ends())?;
+        all.tombstones += 1;
+        if all.tombstones > NAMESPACES_MAX {
             forget_one(tx, &mut all)?;
         }
     }
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::namespace_name(name))?;
-    if row.formers > 0 {
+    if row.tombstones > 0 {
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
     // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.
@@ -97,10 +97,10 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
 
 /// One of the remembered names becomes part of the floor.
 fn forget_one<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
-    let formers = key::all(Table::FormerNamespace);
-    let Some((key, value)) = tx.rows.first(&formers, &formers.end())? else { return Ok(()) };
+    let tombstones = key::all(Table::NamespaceTombstone);
+    let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else { return Ok(()) };
     let ends: Ends = row::decode(&key, value.clone())?;
     all.floor = Some(all.floor.unwrap_or_default().max(ends));
-    all.formers = all.formers.saturating_sub(1);
+    all.tombstones = all.tombstones.saturating_sub(1);
     tx.rows.remove(&Key::read(&key)?, &value)
 }

@@ -2,17 +2,17 @@
 
 use crate::command::{Cancel, Reschedule};
 use crate::error::{Done, Stop};
-use crate::lawful::deliver_at;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::chunks::{expiries, expiry_counts, note_expiry};
-use crate::subs::leave::{Why, leave};
-use crate::subs::look::make_ready;
+use crate::subs::complete::{Why, complete};
 use crate::subs::runs::{self, Run, State};
+use crate::subs::scan::make_ready;
 use crate::subs::trace;
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::{EventKind, QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::validate::deliver_at;
 use crate::{ids, lookup};
 
 pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> Done {

@@ -15,11 +15,11 @@ use crate::error::Done;
 use crate::limits::TICK_ROWS;
 use crate::reply::Reply;
 use crate::store::{Read, Store, StoreError};
-use crate::subs::back::{self, leave_leased};
+use crate::subs::complete::Why;
 use crate::subs::lanes;
-use crate::subs::leave::Why;
+use crate::subs::requeue::{self, leave_leased};
 use crate::subs::runs::{self, Run, State};
-use crate::subs::{chunks, expire, following, leaving, look, sweep};
+use crate::subs::{chunks, expire, following, scan, session_end, sweep};
 use crate::tables::key::{Due, Fields};
 use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
@@ -34,7 +34,7 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     let now_ms = if planted(Bug::ExpireByLocalClock) { local_clock_ms() } else { tx.now_ms };
     tx.steps.push(Step { time_ms: tx.now_ms, kind: Kind::Tick, queue: 0, sub: 0, first: 0, end: 0 });
     // What ended sessions hold must not be taken for leases that nobody kept.
-    let through = leaving::go_on(tx)? && following::go_on(tx)?;
+    let through = session_end::go_on(tx)? && following::go_on(tx)?;
     let before = tx.steps.len();
     // Something is done in any case: a tick that did nothing would be followed by another.
     while through && (!tx.is_full() || tx.steps.len() == before) {
@@ -50,7 +50,7 @@ fn pass_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
             None => tx.rows.delete(&Key::read(&row)?)?,
         }
     }
-    look::go_on(tx)?;
+    scan::go_on(tx)?;
     if through {
         // What stands under a former number is still asked for by those who have not followed.
         garbage::sweep(tx)?;
@@ -149,7 +149,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     // In order `total` everything behind the first goes back with it, whether it is of the same run or of
     // another.
     let to = if tx.sub(sub)?.is_total() { run.end() } else { end_of_leases(tx, sub, &run)? };
-    back::expire(tx, sub, &run, to)?;
+    requeue::expire(tx, sub, &run, to)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 
@@ -179,7 +179,7 @@ fn delay_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     let keyed = tx.sub(sub)?.is_keyed();
     let to = if keyed { end_of_part(tx, sub, &run)? } else { run.end() };
     let part = runs::take(tx, sub, &run, run.first, to)?;
-    look::make_ready(tx, sub, part)?;
+    scan::make_ready(tx, sub, part)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
 }
 

@@ -22,7 +22,7 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
     let of_ends = |ends: Ends| ends.position.max(ends.token).max(ends.version);
     let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
     note(all.floor.map_or(0, of_ends));
-    each(store, Table::FormerNamespace, |row: Ends| note(of_ends(row)))?;
+    each(store, Table::NamespaceTombstone, |row: Ends| note(of_ends(row)))?;
     each(store, Table::Namespace, |row: Namespace| note(of_ends(row.ends())))?;
     each(store, Table::Queue, |row: Queue| note(row.next_position.max(row.first_token)))?;
     each(store, Table::Sub, |row: Sub| note(row.next_token))?;

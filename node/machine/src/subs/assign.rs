@@ -39,7 +39,7 @@ const ROWS_PER_LEASE: u64 = 8;
 /// room for some rows in any case; who is not reached has its turn before any other has another.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_unassigned();
-    let mut room = Room { until: tx.until_at_least(ASSIGN_ROWS_MIN), none_yet: true };
+    let mut room = Allowance { until: tx.until_at_least(ASSIGN_ROWS_MIN), none_yet: true };
     let mut done = BTreeSet::new();
     // Mostly entries before this one left nothing, and then no subscription has to be asked for what they
     // left of it.
@@ -75,13 +75,13 @@ fn was_left<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
 }
 
 /// What an entry may do to hand out messages.
-struct Room {
+struct Allowance {
     until: u64,
     /// Nothing was handed out yet: something is in any case.
     none_yet: bool,
 }
 
-impl Room {
+impl Allowance {
     fn is_left<S: Store>(&self, tx: &Tx<'_, S>) -> bool {
         self.none_yet || tx.rows.touched() < self.until
     }
@@ -97,7 +97,7 @@ impl Room {
 fn assign<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    room: &mut Room,
+    room: &mut Allowance,
     was_left: bool,
 ) -> Result<(), StoreError> {
     let Some(sub) = *tx.find_sub(id)? else { return Ok(()) };
@@ -130,7 +130,12 @@ fn has_more<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64) -> Result<bool, 
 }
 
 /// Returns whether it stopped because there is no more room.
-fn deal<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64, room: &mut Room) -> Result<bool, StoreError> {
+fn deal<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    tail: u64,
+    room: &mut Allowance,
+) -> Result<bool, StoreError> {
     if deal_suspects(tx, id, room)? {
         return Ok(true);
     }
@@ -174,7 +179,7 @@ fn deal<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64, room: &mut Room) -> 
 
 /// Messages that go out alone, one to each consumer that holds nothing. Returns whether it stopped because
 /// there is no more room.
-fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Room) -> Result<bool, StoreError> {
+fn deal_suspects<S: Store>(tx: &mut Tx<'_, S>, id: SubId, room: &mut Allowance) -> Result<bool, StoreError> {
     while let Some(run) = if tx.sub(id)?.suspects > 0 { runs::first_suspect(&tx.rows, id)? } else { None } {
         let sub = *tx.sub(id)?;
         let (first, mut idle) = (set_aside(tx, id)?, None);
@@ -224,7 +229,7 @@ fn continue_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     set_aside: Option<u64>,
-    room: &mut Room,
+    room: &mut Allowance,
 ) -> Result<bool, StoreError> {
     if tx.sub(id)?.settings.per_key_inflight <= 1 {
         return Ok(false);
@@ -288,7 +293,7 @@ fn hand_out<S: Store>(
     id: SubId,
     consumer: u64,
     mut take: u64,
-    (tail, room): (u64, &mut Room),
+    (tail, room): (u64, &mut Allowance),
 ) -> Result<u64, StoreError> {
     let wanted = take;
     while take > 0 && room.is_left(tx) && tx.consumer(consumer)?.free() > 0 {
@@ -311,7 +316,12 @@ fn hand_out<S: Store>(
 }
 
 /// Returns whether it stopped because there is no more room.
-fn in_order<S: Store>(tx: &mut Tx<'_, S>, id: SubId, tail: u64, room: &mut Room) -> Result<bool, StoreError> {
+fn in_order<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    tail: u64,
+    room: &mut Allowance,
+) -> Result<bool, StoreError> {
     let attached = key::of_sub(Table::SubConsumer, SubId { sub: tx.sub(id)?.seat, ..id });
     let Some((key, _)) = tx.rows.first(&attached, &attached.end())? else { return Ok(false) };
     let active = key::last_u64(&key)?;
@@ -372,7 +382,7 @@ fn lease_ready<S: Store>(
     id: SubId,
     consumer: u64,
     (run, most): (&Run, u64),
-    room: &mut Room,
+    room: &mut Allowance,
 ) -> Result<Run, StoreError> {
     let end = run.first + within_bytes(tx, id, consumer, (run.first, run.count.min(most)))?;
     let part = runs::take(tx, id, run, run.first, end)?;
@@ -385,7 +395,7 @@ fn lease_new<S: Store>(
     id: SubId,
     consumer: u64,
     count: u64,
-    room: &mut Room,
+    room: &mut Allowance,
 ) -> Result<Run, StoreError> {
     if count == 0 {
         return Err(StoreError(format!("{id:?} counts ready messages and has none")));
@@ -404,7 +414,7 @@ fn lease<S: Store>(
     id: SubId,
     consumer: u64,
     part: Run,
-    room: &mut Room,
+    room: &mut Allowance,
 ) -> Result<Run, StoreError> {
     room.none_yet = false;
     let run = lease_run(tx, id, consumer, part)?;

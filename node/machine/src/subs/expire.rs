@@ -1,9 +1,9 @@
 //! Messages whose time to live is over.
 
+use super::complete::{Why, count_out, take_out};
 use super::lanes;
-use super::leave::{Why, count_out, take_out};
-use super::look::end_tail;
 use super::runs::{self, Run, State};
+use super::scan::end_tail;
 use crate::store::{Store, StoreError};
 use crate::tables::{LaneId, SubId};
 use crate::tx::Tx;

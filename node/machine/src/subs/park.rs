@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::leave::{Why, leave};
-use super::look::make_ready;
+use super::complete::{Why, complete};
 use super::runs::{self, Run, State};
+use super::scan::make_ready;
 use super::{lanes, trace};
 use crate::reply::{Left, LeftHow};
 use crate::store::{Store, StoreError};

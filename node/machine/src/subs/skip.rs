@@ -1,6 +1,6 @@
 //! Positions that may have been given out before data was lost: a queue goes on above them.
 
-use super::look::end_tail;
+use super::scan::end_tail;
 use crate::store::{Store, StoreError};
 use crate::tables::row::Skipped;
 use crate::tables::{QueueId, SubId};

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::leave::{self, Why};
-use super::look::end_tail;
+use super::complete::{self, Why};
 use super::runs::{self, Run, State};
+use super::scan::end_tail;
 use super::{chunks, retain};
 use crate::limits::RETAIN_ROWS_MIN;
 use crate::store::{Read, Store, StoreError};
@@ -318,14 +318,14 @@ fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) ->
         let run = runs::at_or_after(&tx.rows, sub, at)?;
         let Some(run) = run.filter(|run| run.first < to) else { break };
         let stop = run.end().min(to);
-        leave::drop_part(tx, sub, &run, at.max(run.first), stop)?;
+        complete::drop_part(tx, sub, &run, at.max(run.first), stop)?;
         at = stop;
     }
     let at = from.max(cursor);
     if at < to {
         end_tail(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
-        leave::leave(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Dropped)?;
+        complete::leave(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Dropped)?;
         tx.touch(sub);
     }
     Ok(())

@@ -210,22 +210,22 @@ pub(crate) fn queue_name(namespace: u32, name: Name<'_>) -> Key {
     queue_names(namespace).raw(name.as_str().as_bytes())
 }
 
-pub(crate) fn former(namespace: u32, name: Name<'_>) -> Key {
-    formers(namespace).raw(name.as_str().as_bytes())
+pub(crate) fn tombstone(namespace: u32, name: Name<'_>) -> Key {
+    tombstones(namespace).raw(name.as_str().as_bytes())
 }
 
-/// Every [`former`] of a namespace.
-pub(crate) fn formers(namespace: u32) -> Key {
-    Key::table(Table::Former).u32(namespace)
+/// Every [`tombstone`] of a namespace.
+pub(crate) fn tombstones(namespace: u32) -> Key {
+    Key::table(Table::Tombstone).u32(namespace)
 }
 
-pub(crate) fn former_order(namespace: u32, number: u64) -> Key {
-    Key::table(Table::FormerOrder).u32(namespace).u64(number)
+pub(crate) fn tombstone_order(namespace: u32, number: u64) -> Key {
+    Key::table(Table::TombstoneOrder).u32(namespace).u64(number)
 }
 
-/// Every [`former_order`] of a namespace.
-pub(crate) fn former_orders(namespace: u32) -> Key {
-    Key::table(Table::FormerOrder).u32(namespace)
+/// Every [`tombstone_order`] of a namespace.
+pub(crate) fn tombstone_orders(namespace: u32) -> Key {
+    Key::table(Table::TombstoneOrder).u32(namespace)
 }
 
 pub(crate) fn queue(id: QueueId) -> Key {
@@ -454,7 +454,7 @@ pub(crate) fn leaving(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Garbage).u8(7).sub(id).u64(consumer)
 }
 
-/// Every [`leaving`].
+/// Every [`session_end`].
 pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }

@@ -132,12 +132,12 @@ pub enum Table {
     /// Value: `row::Routed`.
     Route = 35,
     /// Names that no queue has any more, and where the next one of that name goes on. Key: namespace, name.
-    /// Value: `row::Former`. Absent if nothing was published or leased under it beyond the floors in
+    /// Value: `row::Tombstone`. Absent if nothing was published or leased under it beyond the floors in
     /// `row::Namespace`.
-    Former = 36,
+    Tombstone = 36,
     /// The same names in the order in which they were given up. Key: namespace, number (u64). Value: the
     /// name.
-    FormerOrder = 37,
+    TombstoneOrder = 37,
     /// Key: name. Value: `row::User`.
     User = 38,
     /// What commands are held against. Key: id of a user. Value: `row::Caller`. The id 0 is anybody, and has
@@ -147,7 +147,7 @@ pub enum Table {
     NamespaceName = 40,
     /// Names that no namespace has any more, and where the next one of that name goes on. Key: name. Value:
     /// `row::Ends`. Absent if there is nothing to go on from.
-    FormerNamespace = 41,
+    NamespaceTombstone = 41,
     /// Administrative acts, the last ones. Key: number (u64). Value: `command::Recorded`.
     Act = 42,
     /// What became of a queue's messages, the last of it. Key: namespace, queue, number (u64). Value:

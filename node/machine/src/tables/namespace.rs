@@ -20,13 +20,13 @@ pub(crate) struct Namespace {
     /// Of the last write of the KV.
     #[prost(uint64, tag = "5")]
     pub last_version: u64,
-    /// Rows in [`super::Table::Former`].
+    /// Rows in [`super::Table::Tombstone`].
     #[prost(uint64, tag = "6")]
-    pub formers: u64,
+    pub tombstones: u64,
     /// The number of the name that was given up last.
     #[prost(uint64, tag = "7")]
     pub last_former: u64,
-    /// Names without a row in [`super::Table::Former`] begin with this position; 0 means 1.
+    /// Names without a row in [`super::Table::Tombstone`] begin with this position; 0 means 1.
     #[prost(uint64, tag = "8")]
     pub floor_position: u64,
     /// The same for tokens.
@@ -75,15 +75,15 @@ pub(crate) struct Namespaces {
     /// Those that there are, but for `default`.
     #[prost(uint64, tag = "1")]
     pub count: u64,
-    /// Rows in [`super::Table::FormerNamespace`].
+    /// Rows in [`super::Table::NamespaceTombstone`].
     #[prost(uint64, tag = "2")]
-    pub formers: u64,
+    pub tombstones: u64,
     /// Where names without such a row begin.
     #[prost(message, optional, tag = "3")]
     pub floor: Option<Ends>,
 }
 
-/// See [`super::Table::FormerNamespace`]: positions, tokens and versions of the KV that are not used again.
+/// See [`super::Table::NamespaceTombstone`]: positions, tokens and versions of the KV that are not used again.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.

@@ -41,16 +41,16 @@ pub(crate) struct Ids {
     pub numbers_from: u64,
 }
 
-/// See [`super::Table::Former`].
+/// See [`super::Table::Tombstone`].
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Former {
+pub(crate) struct Tombstone {
     /// Above every position that there was under the name.
     #[prost(uint64, tag = "1")]
     pub next_position: u64,
     /// Above every token that there was under the name, whatever the subscription.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
-    /// Its row in [`super::Table::FormerOrder`].
+    /// Its row in [`super::Table::TombstoneOrder`].
     #[prost(uint64, tag = "3")]
     pub number: u64,
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Action, Attach, Credit, Detach, Outcome, Pause, PutNamespace, Quotas, Selector, Settle, SettleRange,
-    Tick, Unpark, Verb,
+    Action, Attach, Credit, Detach, Op, Outcome, Pause, PutNamespace, Quotas, Selector, Settle, SettleRange,
+    Tick, Unpark,
 };
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::read::{self, NamespaceInfo, Obstacle, Stat};
@@ -55,9 +55,9 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
         naive.now_ms = naive.now_ms.max(clock_ms);
         let mut verbs = Vec::new();
         for op in &entry.ops {
-            let verb = op.resolve(&naive);
-            let _ = naive.carry_out(&verb);
-            verbs.push(verb);
+            let op = op.resolve(&naive);
+            let _ = naive.carry_out(&op);
+            verbs.push(op);
         }
         naive.end();
         apply_within(&mut store, &encoded(clock_ms, &verbs), ENTRY_ROWS)
@@ -76,7 +76,7 @@ impl Cured {
         // Nobody is kept out by a quota.
         let (namespaces, _) = read::namespaces(&cured.store, "", 0).map_err(|error| error.to_string())?;
         for NamespaceInfo { name, revision, .. } in namespaces {
-            cured.entry(Verb::PutNamespace(PutNamespace {
+            cured.entry(Op::PutNamespace(PutNamespace {
                 name,
                 revision,
                 quotas: Some(Quotas::default()),
@@ -85,8 +85,8 @@ impl Cured {
         Ok(cured)
     }
 
-    fn entry(&mut self, verb: Verb) -> Result<Applied, String> {
-        let applied = apply_within(&mut self.store, &encoded(self.clock_ms, &[verb]), ENTRY_ROWS)
+    fn entry(&mut self, op: Op) -> Result<Applied, String> {
+        let applied = apply_within(&mut self.store, &encoded(self.clock_ms, &[op]), ENTRY_ROWS)
             .map_err(|error| format!("the machine failed: {error}"))?;
         self.next_deadline_ms = applied.next_deadline_ms;
         Ok(applied)
@@ -132,7 +132,7 @@ impl Cured {
                     return Err(format!("{of:?}: {first:?} is cured, and it stays: {stat:?}, {obstacles:?}"));
                 }
                 self.clock_ms = self.clock_ms.max(self.next_deadline_ms.unwrap_or(0)) + 1;
-                self.entry(Verb::Tick(Tick {}))?;
+                self.entry(Op::Tick(Tick {}))?;
             }
         }
         Err(format!("{of:?} does not come to its end: {:?}", self.look(of)?))
@@ -142,18 +142,18 @@ impl Cured {
         let (namespace, queue, name) = (of.0.to_owned(), of.1.to_owned(), of.2.to_owned());
         match obstacle {
             Some(Obstacle::Paused { .. }) => {
-                self.entry(Verb::Pause(Pause { namespace, queue, name, paused: false })).map(drop)
+                self.entry(Op::Pause(Pause { namespace, queue, name, paused: false })).map(drop)
             }
             Some(Obstacle::NoConsumer { .. }) => {
                 self.sessions += 1;
                 let session = Bytes::from(vec![self.sessions; 16]);
                 let attach =
                     Attach { namespace, queue, subscription: name, session, credit: 3, ..Attach::default() };
-                self.entry(Verb::Attach(attach)).map(drop)
+                self.entry(Op::Attach(attach)).map(drop)
             }
             Some(Obstacle::Away { .. }) => self.each(of, |consumer| {
                 let (id, generation) = (consumer.consumer, consumer.generation);
-                consumer.is_away.then_some(Verb::Detach(Detach { consumer: id, generation, died: false }))
+                consumer.is_away.then_some(Op::Detach(Detach { consumer: id, generation, died: false }))
             }),
             Some(
                 Obstacle::Active { .. }
@@ -166,7 +166,7 @@ impl Cured {
                 self.each(of, |consumer| {
                     let (id, generation) = (consumer.consumer, consumer.generation);
                     let more = Credit { consumer: id, generation, credit: 5, away: 0 };
-                    (consumer.credit == 0 && !consumer.is_away).then_some(Verb::Credit(more))
+                    (consumer.credit == 0 && !consumer.is_away).then_some(Op::Credit(more))
                 })
             }
             Some(Obstacle::Blocked { .. } | Obstacle::KeyParked { .. } | Obstacle::Parked { .. }) => {
@@ -178,7 +178,7 @@ impl Cured {
                     selector: Selector::default(),
                     per_second: 0,
                 };
-                self.entry(Verb::Unpark(unpark)).map(drop)
+                self.entry(Op::Unpark(unpark)).map(drop)
             }
             // Time passes.
             Some(
@@ -209,15 +209,15 @@ impl Cured {
             let settle =
                 Settle { consumer: consumer.consumer, ranges: ranges.collect(), reasons: Vec::new() };
             if !settle.ranges.is_empty() {
-                self.entry(Verb::Settle(settle))?;
+                self.entry(Op::Settle(settle))?;
             }
         }
         Ok(())
     }
 
-    fn each(&mut self, of: Of<'_>, act: impl Fn(&read::ConsumerInfo) -> Option<Verb>) -> Result<(), String> {
+    fn each(&mut self, of: Of<'_>, act: impl Fn(&read::ConsumerInfo) -> Option<Op>) -> Result<(), String> {
         let consumers =
             read::consumers_of(&self.store, of.0, of.1, of.2).map_err(|error| error.to_string())?;
-        consumers.iter().filter_map(act).try_for_each(|verb| self.entry(verb).map(drop))
+        consumers.iter().filter_map(act).try_for_each(|op| self.entry(op).map(drop))
     }
 }

@@ -8,6 +8,9 @@ mod cases;
 mod explained;
 mod forward;
 mod namespaces;
+#[path = "../suite/common/op_names.rs"]
+#[allow(dead_code, reason = "each test uses its part")]
+mod op_names;
 mod ops;
 mod parked;
 mod publish;
@@ -19,23 +22,20 @@ mod subs;
 mod tally;
 mod transact;
 mod users;
-#[path = "../suite/common/verbs.rs"]
-#[allow(dead_code, reason = "each test uses its part")]
-mod verbs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use ops::Op;
+use ops::Input;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
-use quorate_machine::command::{Batch, Command, Verb};
+use quorate_machine::command::{Batch, Command, Op};
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::reply::Outcome;
 use quorate_machine::work::{Kind, Step};
-use quorate_machine::{MemoryStore, apply_within, check, digest, foresee, lawful, read};
+use quorate_machine::{MemoryStore, apply_within, check, digest, precheck, read, validate};
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
@@ -71,7 +71,7 @@ struct Entry {
     /// Added to the leader's clock, which may also go back.
     advance_ms: i64,
     rebuild: bool,
-    ops: Vec<Op>,
+    ops: Vec<Input>,
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
@@ -102,7 +102,7 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
-fn encoded(clock_ms: u64, verbs: &[Verb]) -> Bytes {
+fn encoded(clock_ms: u64, verbs: &[Op]) -> Bytes {
     Batch::new(clock_ms, verbs.iter().cloned().map(Command::from).collect()).encode()
 }
 
@@ -125,12 +125,12 @@ struct Machine {
 impl Machine {
     /// Before an entry: its first command is refused if that is foreseen, and as everybody would if it is
     /// unlawful.
-    fn foresees(&self, verb: &Verb, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
-        let foreseen = foresee(&self.store, verb).map_err(|error| format!("the store failed: {error}"))?;
+    fn prechecks(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
+        let foreseen = precheck(&self.store, op).map_err(|error| format!("the store failed: {error}"))?;
         *tally.entry("foreseen").or_default() += u64::from(foreseen.is_some());
-        let unlawful = lawful(verb).err().map(Err);
-        if let Some(unlawful) = unlawful.filter(|unlawful| view::reply(unlawful) != view::reply(expected)) {
-            return Err(format!("it is {unlawful:?}, and the model says {expected:?}"));
+        let invalid = validate(op).err().map(Err);
+        if let Some(invalid) = invalid.filter(|invalid| view::reply(invalid) != view::reply(expected)) {
+            return Err(format!("it is {invalid:?}, and the model says {expected:?}"));
         }
         // Of two reasons another may be told.
         match foreseen {
@@ -147,14 +147,14 @@ impl Machine {
 
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
     /// room. A tick is told of in any case.
-    fn is_asked(&self, verb: &Verb) -> bool {
-        matches!(verb, Verb::Tick(_)) || self.rows_max < ENTRY_ROWS
+    fn is_asked(&self, op: &Op) -> bool {
+        matches!(op, Op::Tick(_)) || self.rows_max < ENTRY_ROWS
     }
 
     /// What the last command of an entry that has come so far gets done of what is due, and the state after
     /// it. To know that, a copy applies it.
-    fn steps(&self, clock_ms: u64, verbs: &[Verb]) -> Result<(Vec<Step>, MemoryStore), String> {
-        let applied = |verbs: &[Verb]| -> Result<(Vec<Step>, MemoryStore), String> {
+    fn steps(&self, clock_ms: u64, verbs: &[Op]) -> Result<(Vec<Step>, MemoryStore), String> {
+        let applied = |verbs: &[Op]| -> Result<(Vec<Step>, MemoryStore), String> {
             let mut store = self.store.clone();
             let applied = apply_within(&mut store, &encoded(clock_ms, verbs), self.rows_max);
             let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
@@ -166,7 +166,7 @@ impl Machine {
     }
 
     /// What an entry forwards, and what it hands out and does not get through with, after its commands.
-    fn ended(&self, clock_ms: u64, verbs: &[Verb]) -> Result<Vec<Step>, String> {
+    fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Vec<Step>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(&mut store, &encoded(clock_ms, verbs), self.rows_max);
         let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
@@ -214,7 +214,7 @@ fn failed(problem: String) -> TestCaseError {
     TestCaseError::fail(problem)
 }
 
-static VERBS: LazyLock<BTreeSet<String>> = LazyLock::new(verbs::all);
+static VERBS: LazyLock<BTreeSet<String>> = LazyLock::new(op_names::all);
 
 /// Carries out entries by the model and, if there is one, by the machine.
 fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
@@ -224,28 +224,28 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
         naive.now_ms = naive.now_ms.max(clock_ms);
         naive.effects.clear();
-        let (mut verbs, mut expected): (Vec<Verb>, Vec<Outcome>) = (Vec::new(), Vec::new());
+        let (mut verbs, mut expected): (Vec<Op>, Vec<Outcome>) = (Vec::new(), Vec::new());
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
-            let verb = op.resolve(&naive);
-            verbs.push(verb.clone());
+            let op = op.resolve(&naive);
+            verbs.push(op.clone());
             // Only the run without a machine is there to count, and naming a verb takes time.
             if machine.is_none() {
-                tally::add(tally, VERBS.get(&verbs::name(&verb)).expect("it is declared"), 1);
+                tally::add(tally, VERBS.get(&op_names::name(&op)).expect("it is declared"), 1);
             }
             let mut after = None;
-            if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&verb)) {
+            if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&op)) {
                 let (steps, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
                 after = Some(store).filter(|_| machine.rows_max < ENTRY_ROWS);
             }
             let before = tally::Before::of(&naive);
-            expected.push(naive.carry_out(&verb));
+            expected.push(naive.carry_out(&op));
             let answer = &expected[expected.len() - 1];
-            before.count(&naive, &verb, answer, tally);
-            subs::count(&naive, &verb, answer, tally);
-            if let Some(case) = namespaces::case(&verb, answer) {
+            before.count(&naive, &op, answer, tally);
+            subs::count(&naive, &op, answer, tally);
+            if let Some(case) = namespaces::case(&op, answer) {
                 *tally.entry(case).or_default() += 1;
             }
             if let Some(store) = after {
@@ -263,7 +263,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         tally::count(&naive, tally);
         let mut same = rules::check(&naive).and_then(|()| names.check(&naive));
         if let Some(machine) = &mut machine {
-            same = same.and_then(|()| machine.foresees(&verbs[0], &expected[0], tally));
+            same = same.and_then(|()| machine.prechecks(&verbs[0], &expected[0], tally));
             let bytes = encoded(clock_ms, &verbs);
             same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
         }
@@ -330,7 +330,7 @@ fn the_search_meets_every_case() {
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    let missing: Vec<&String> = VERBS.iter().filter(|verb| !tally.contains_key(verb.as_str())).collect();
+    let missing: Vec<&String> = VERBS.iter().filter(|op| !tally.contains_key(op.as_str())).collect();
     assert!(
         missing.is_empty(),
         "the model draws none of these, so it holds nothing against them: {missing:?}"

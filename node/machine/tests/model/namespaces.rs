@@ -1,7 +1,7 @@
 //! Random namespaces, and commands that are for another one than `default`.
 
 use proptest::prelude::*;
-use quorate_machine::command::{PutNamespace, Quotas, Verb};
+use quorate_machine::command::{Op, PutNamespace, Quotas};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_model::naive::Naive;
 use quorate_model::namespaces::parts;
@@ -22,7 +22,7 @@ impl Putting {
         Self { name, most: Some(0), stale: false }
     }
 
-    pub fn resolve(self, naive: &Naive) -> Verb {
+    pub fn resolve(self, naive: &Naive) -> Op {
         let revision = naive.space(self.name).map_or(0, |space| space.revision) + u64::from(self.stale);
         // What everybody works in has room.
         let more = if self.name == "default" { 1000 } else { 0 };
@@ -33,7 +33,7 @@ impl Putting {
             consumers: some(most.min(2)),
             ..Quotas::default()
         });
-        Verb::PutNamespace(PutNamespace { name: self.name.into(), revision, quotas })
+        Op::PutNamespace(PutNamespace { name: self.name.into(), revision, quotas })
     }
 }
 
@@ -44,58 +44,58 @@ pub fn putting() -> impl Strategy<Value = Putting> {
 }
 
 /// A command whose queue is named by a path, in the namespace of that.
-pub fn placed(mut verb: Verb) -> Verb {
-    let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut verb {
-        Verb::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
-        Verb::UpdateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
-        Verb::DeleteQueue(one) => (&mut one.namespace, vec![&mut one.name]),
-        Verb::Purge(one) => (&mut one.namespace, vec![&mut one.name]),
-        Verb::CreateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::UpdateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::DeleteSub(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Pause(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Seek(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Attach(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Publish(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Reschedule(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Unpark(one) => (&mut one.namespace, vec![&mut one.queue]),
-        Verb::Transact(one) => {
+pub fn placed(mut op: Op) -> Op {
+    let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut op {
+        Op::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::UpdateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::DeleteQueue(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::Purge(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::CreateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::UpdateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::DeleteSub(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Pause(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Seek(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Attach(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Publish(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Reschedule(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Unpark(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::Transact(one) => {
             let settles = one.settle.iter_mut().map(|settle| &mut settle.queue);
             let publishes = one.publish.iter_mut().map(|publish| &mut publish.queue);
             (&mut one.namespace, settles.chain(publishes).collect())
         }
-        Verb::OpenProducer(_)
-        | Verb::CloseProducer(_)
-        | Verb::Credit(_)
-        | Verb::Detach(_)
-        | Verb::Settle(_)
-        | Verb::Tick(_)
-        | Verb::GiveNodeIds(_)
-        | Verb::RaiseVersion(_)
-        | Verb::BeginEpoch(_)
-        | Verb::PutUser(_)
-        | Verb::PutNamespace(_)
-        | Verb::Note(_) => return verb,
+        Op::OpenProducer(_)
+        | Op::CloseProducer(_)
+        | Op::Credit(_)
+        | Op::Detach(_)
+        | Op::Settle(_)
+        | Op::Tick(_)
+        | Op::GiveNodeIds(_)
+        | Op::RaiseVersion(_)
+        | Op::BeginEpoch(_)
+        | Op::PutUser(_)
+        | Op::PutNamespace(_)
+        | Op::RecordAudit(_) => return op,
     };
     for queue in queues {
         if let (other @ ("shop" | "bank"), name) = parts(queue) {
             (*namespace, *queue) = (other.into(), name.to_owned());
         }
     }
-    verb
+    op
 }
 
 /// What came of a change of a namespace, for the tally; and of whatever reached a quota.
-pub fn case(verb: &Verb, answer: &Outcome) -> Option<&'static str> {
-    match (verb, answer) {
+pub fn case(op: &Op, answer: &Outcome) -> Option<&'static str> {
+    match (op, answer) {
         (_, Err(Refusal::QuotaReached { .. })) => Some("quota reached"),
         (_, Err(Refusal::UnknownNamespace(_))) => Some("unknown namespace"),
-        (Verb::PutNamespace(_), Err(Refusal::NamespaceInUse { .. })) => Some("namespace in use"),
-        (Verb::PutNamespace(PutNamespace { quotas: None, .. }), Ok(_)) => Some("namespace deleted"),
-        (Verb::PutNamespace(_), Ok(Reply::Updated { revision: 1 })) => Some("namespace created"),
-        (Verb::PutNamespace(_), Ok(_)) => Some("quotas changed"),
-        (Verb::Publish(one), Ok(_)) if one.namespace == "shop" => Some("published elsewhere"),
-        (Verb::Transact(one), Ok(_)) if one.namespace == "shop" => Some("transaction elsewhere"),
+        (Op::PutNamespace(_), Err(Refusal::NamespaceInUse { .. })) => Some("namespace in use"),
+        (Op::PutNamespace(PutNamespace { quotas: None, .. }), Ok(_)) => Some("namespace deleted"),
+        (Op::PutNamespace(_), Ok(Reply::Updated { revision: 1 })) => Some("namespace created"),
+        (Op::PutNamespace(_), Ok(_)) => Some("quotas changed"),
+        (Op::Publish(one), Ok(_)) if one.namespace == "shop" => Some("published elsewhere"),
+        (Op::Transact(one), Ok(_)) if one.namespace == "shop" => Some("transaction elsewhere"),
         _ => None,
     }
 }

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::FORMAT_VERSION;
 use quorate_machine::command::{
-    Attach, BeginEpoch, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Note, OpenProducer, Purge,
-    RaiseVersion, Tick, Verb,
+    Attach, BeginEpoch, CloseProducer, Credit, DeleteQueue, Detach, GiveNodeIds, Op, OpenProducer, Purge,
+    RaiseVersion, RecordAudit, Tick,
 };
 use quorate_model::naive::{Naive, Queue, Sub};
 
@@ -28,7 +28,7 @@ pub const SUBS: [&str; 4] = ["default", "one", "two", "three"];
 pub type Place = (usize, usize);
 
 #[derive(Clone, Debug)]
-pub enum Op {
+pub enum Input {
     Create { queue: usize, spoilt: Spoilt, retain: Drawn },
     UpdateQueue { queue: usize, ttl_ms: u64, priorities: bool, revision: Revision, retain: Drawn },
     Delete { queue: usize },
@@ -50,7 +50,7 @@ pub enum Op {
     Unpark { place: Place, share: u8, action: i32, chosen: Chosen },
     Tick,
     PutUser(Putting),
-    Note { act: i32, long: bool },
+    RecordAudit { act: i32, long: bool },
     PutNamespace(namespaces::Putting),
     GiveNodeIds { above: u64, count: u64 },
     RaiseVersion { to: u32 },
@@ -73,118 +73,119 @@ pub fn place() -> impl Strategy<Value = Place> {
     (queue(), 0usize..4)
 }
 
-pub fn op() -> impl Strategy<Value = Op> {
+pub fn op() -> impl Strategy<Value = Input> {
     prop_oneof![
         8 => of_queues(),
         10 => of_subs(),
         4 => of_producers(),
-        40 => publish::publishing().prop_map(Op::Publish),
-        42 => transact::transacting().prop_map(Op::Transact),
+        40 => publish::publishing().prop_map(Input::Publish),
+        42 => transact::transacting().prop_map(Input::Transact),
         12 => of_consumers(),
         50 => (0usize..256, prop::collection::vec(settle::pick(), 1..5))
-            .prop_map(|(consumer, picks)| Op::Settle { consumer, picks }),
+            .prop_map(|(consumer, picks)| Input::Settle { consumer, picks }),
         14 => of_messages(),
-        9 => Just(Op::Tick),
+        9 => Just(Input::Tick),
         2 => prop_oneof![2 => 0u64..20, 1 => (1u64 << 32) - 3..1 << 32]
-            .prop_map(|above| Op::GiveNodeIds { above, count: above % 3 }),
-        4 => users::putting().prop_map(Op::PutUser),
-        1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Op::Note { act, long }),
-        6 => namespaces::putting().prop_map(Op::PutNamespace),
-        1 => (0u32..=FORMAT_VERSION).prop_map(|to| Op::RaiseVersion { to }),
+            .prop_map(|above| Input::GiveNodeIds { above, count: above % 3 }),
+        4 => users::putting().prop_map(Input::PutUser),
+        1 => (0i32..25, prop::bool::weighted(0.1)).prop_map(|(act, long)| Input::RecordAudit { act, long }),
+        6 => namespaces::putting().prop_map(Input::PutNamespace),
+        1 => (0u32..=FORMAT_VERSION).prop_map(|to| Input::RaiseVersion { to }),
         // Now and then below what there is already.
-        1 => (0u64..60).prop_map(|numbers_from| Op::BeginEpoch { numbers_from }),
+        1 => (0u64..60).prop_map(|numbers_from| Input::BeginEpoch { numbers_from }),
     ]
 }
 
 /// A tick, and a settle that fails with all that one of the consumers holds.
-pub fn failing() -> impl Strategy<Value = Vec<Op>> {
-    (0usize..256).prop_map(|consumer| vec![Op::Tick, Op::Settle { consumer, picks: vec![Pick::failing()] }])
+pub fn failing() -> impl Strategy<Value = Vec<Input>> {
+    (0usize..256)
+        .prop_map(|consumer| vec![Input::Tick, Input::Settle { consumer, picks: vec![Pick::failing()] }])
 }
 
-fn of_queues() -> impl Strategy<Value = Op> {
+fn of_queues() -> impl Strategy<Value = Input> {
     let ttl_ms = prop_oneof![4 => Just(0u64), 3 => 100u64..2000, 1 => Just(u64::MAX)];
     prop_oneof![
-        6 => (queue(), settings::spoilt()).prop_map(|(queue, spoilt)| Op::Create { queue, spoilt, retain: None }),
+        6 => (queue(), settings::spoilt()).prop_map(|(queue, spoilt)| Input::Create { queue, spoilt, retain: None }),
         2 => (queue(), settings::spoilt(), retain::created())
-            .prop_map(|(queue, spoilt, retain)| Op::Create { queue, spoilt, retain }),
+            .prop_map(|(queue, spoilt, retain)| Input::Create { queue, spoilt, retain }),
         4 => (3usize..5, retain::created())
-            .prop_map(|(queue, retain)| Op::Create { queue, spoilt: Spoilt::No, retain }),
+            .prop_map(|(queue, retain)| Input::Create { queue, spoilt: Spoilt::No, retain }),
         8 => (queue(), ttl_ms, prop::bool::weighted(0.3), subs::revision(), retain::updated()).prop_map(
             |(queue, ttl_ms, priorities, revision, retain)| {
-                Op::UpdateQueue { queue, ttl_ms, priorities, revision, retain }
+                Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain }
             }
         ),
-        2 => (3usize..5).prop_map(|queue| Op::Delete { queue }),
-        1 => queue().prop_map(|queue| Op::Delete { queue }),
-        2 => queue().prop_map(|queue| Op::Purge { queue }),
+        2 => (3usize..5).prop_map(|queue| Input::Delete { queue }),
+        1 => queue().prop_map(|queue| Input::Delete { queue }),
+        2 => queue().prop_map(|queue| Input::Purge { queue }),
     ]
 }
 
-fn of_subs() -> impl Strategy<Value = Op> {
+fn of_subs() -> impl Strategy<Value = Input> {
     let shape = || prop_oneof![3 => Just(None), 2 => (0usize..64).prop_map(Some)];
     prop_oneof![
         8 => (place(), shape(), settings::filtered(), subs::begin(), settings::spoilt()).prop_map(
-            |(place, shape, filtered, begin, spoilt)| Op::CreateSub { place, shape, filtered, begin, spoilt }
+            |(place, shape, filtered, begin, spoilt)| Input::CreateSub { place, shape, filtered, begin, spoilt }
         ),
         6 => (place(), 0usize..64, settings::filtered(), subs::revision(), settings::spoilt()).prop_map(
-            |(place, shape, filtered, revision, spoilt)| Op::UpdateSub { place, shape, filtered, revision, spoilt }
+            |(place, shape, filtered, revision, spoilt)| Input::UpdateSub { place, shape, filtered, revision, spoilt }
         ),
-        2 => place().prop_map(|place| Op::DeleteSub { place }),
-        4 => (3usize..5).prop_map(|queue| Op::DeleteSub { place: (queue, 0) }),
-        5 => (place(), prop::bool::weighted(0.3)).prop_map(|(place, paused)| Op::Pause { place, paused }),
-        5 => (place(), subs::begin()).prop_map(|(place, begin)| Op::Seek { place, begin }),
+        2 => place().prop_map(|place| Input::DeleteSub { place }),
+        4 => (3usize..5).prop_map(|queue| Input::DeleteSub { place: (queue, 0) }),
+        5 => (place(), prop::bool::weighted(0.3)).prop_map(|(place, paused)| Input::Pause { place, paused }),
+        5 => (place(), subs::begin()).prop_map(|(place, begin)| Input::Seek { place, begin }),
     ]
 }
 
-fn of_producers() -> impl Strategy<Value = Op> {
+fn of_producers() -> impl Strategy<Value = Input> {
     let ttl_ms = prop_oneof![Just(0u64), 1000u64..3000];
     let resume = prop_oneof![3 => Just(Resume::No), 3 => Just(Resume::Yes), 1 => Just(Resume::Another)];
     prop_oneof![
         3 => (0u8..3, ttl_ms, 0u8..2, resume)
-            .prop_map(|(producer, ttl_ms, holder, resume)| Op::Open { producer, ttl_ms, holder, resume }),
-        1 => (0u8..3, any::<bool>()).prop_map(|(producer, stale)| Op::Close { producer, stale }),
+            .prop_map(|(producer, ttl_ms, holder, resume)| Input::Open { producer, ttl_ms, holder, resume }),
+        1 => (0u8..3, any::<bool>()).prop_map(|(producer, stale)| Input::Close { producer, stale }),
     ]
 }
 
-fn of_consumers() -> impl Strategy<Value = Op> {
+fn of_consumers() -> impl Strategy<Value = Input> {
     prop_oneof![
         8 => (0u8..12, place(), 0u32..14)
-            .prop_map(|(session, place, credit)| Op::Attach { session, place, credit }),
+            .prop_map(|(session, place, credit)| Input::Attach { session, place, credit }),
         6 => (0usize..256, 0u32..14, prop::bool::weighted(0.1), prop_oneof![8 => Just(0), 2 => 1..=2])
-            .prop_map(|(consumer, credit, stale, away)| Op::Credit { consumer, credit, stale, away }),
+            .prop_map(|(consumer, credit, stale, away)| Input::Credit { consumer, credit, stale, away }),
         4 => (0usize..256, prop::bool::weighted(0.2), prop::bool::weighted(0.7))
-            .prop_map(|(consumer, stale, died)| Op::Detach { consumer, stale, died }),
+            .prop_map(|(consumer, stale, died)| Input::Detach { consumer, stale, died }),
     ]
 }
 
-fn of_messages() -> impl Strategy<Value = Op> {
+fn of_messages() -> impl Strategy<Value = Input> {
     let action = prop_oneof![6 => Just(1), 3 => Just(2), 1 => prop_oneof![Just(0), Just(7)]];
     prop_oneof![
         2 => (queue(), any::<u8>(), crate::parked::when())
-            .prop_map(|(queue, share, when)| Op::Reschedule { queue, share, when }),
+            .prop_map(|(queue, share, when)| Input::Reschedule { queue, share, when }),
         3 => (place(), any::<u8>(), action, crate::parked::chosen())
-            .prop_map(|(place, share, action, chosen)| Op::Unpark { place, share, action, chosen }),
+            .prop_map(|(place, share, action, chosen)| Input::Unpark { place, share, action, chosen }),
     ]
 }
 
 /// A world in which something can happen: the rest of the setting up is left to chance.
-pub fn setup(retain: [Drawn; 3]) -> Vec<Op> {
-    let create = |queue: usize| Op::Create { queue, spoilt: Spoilt::No, retain: retain[queue] };
-    let add = |place| Op::CreateSub {
+pub fn setup(retain: [Drawn; 3]) -> Vec<Input> {
+    let create = |queue: usize| Input::Create { queue, spoilt: Spoilt::No, retain: retain[queue] };
+    let add = |place| Input::CreateSub {
         place,
         shape: None,
         filtered: Filtered::No,
         begin: Begin::Earliest,
         spoilt: Spoilt::No,
     };
-    let open = Op::Open { producer: 0, ttl_ms: 0, holder: 0, resume: Resume::No };
-    let attach = |session, place, credit| Op::Attach { session, place, credit };
+    let open = Input::Open { producer: 0, ttl_ms: 0, holder: 0, resume: Resume::No };
+    let attach = |session, place, credit| Input::Attach { session, place, credit };
     let mut ops = vec![create(0), create(1), create(2), open];
     ops.extend([(0, 1), (1, 1), (2, 1), (2, 2)].map(add));
     ops.extend([attach(0, (0, 0), 5), attach(1, (1, 0), 9), attach(2, (0, 0), 3), attach(3, (1, 0), 9)]);
     ops.extend([attach(4, (0, 1), 6), attach(5, (1, 1), 7), attach(6, (2, 0), 8), attach(7, (2, 0), 2)]);
-    ops.push(Op::PutNamespace(namespaces::Putting::new("shop")));
-    ops.push(Op::Create { queue: 5, spoilt: Spoilt::No, retain: None });
+    ops.push(Input::PutNamespace(namespaces::Putting::new("shop")));
+    ops.push(Input::Create { queue: 5, spoilt: Spoilt::No, retain: None });
     ops.extend([attach(11, (5, 0), 3), attach(0, (5, 0), 2)]);
     ops.extend([attach(8, (2, 1), 6), attach(9, (2, 2), 9), attach(10, (2, 2), 2)]);
     ops
@@ -210,12 +211,12 @@ pub fn namespace() -> String {
     "default".into()
 }
 
-impl Op {
-    pub fn resolve(&self, naive: &Naive) -> Verb {
+impl Input {
+    pub fn resolve(&self, naive: &Naive) -> Op {
         namespaces::placed(self.resolve_in_default(naive))
     }
 
-    fn resolve_in_default(&self, naive: &Naive) -> Verb {
+    fn resolve_in_default(&self, naive: &Naive) -> Op {
         let consumer = |share: usize| {
             let all: Vec<(u64, u64)> =
                 naive.consumers.iter().map(|(id, row)| (*id, row.generation)).collect();
@@ -223,29 +224,31 @@ impl Op {
         };
         let (namespace, stale_by) = (namespace(), |stale: bool| u64::from(stale));
         match self {
-            Op::Create { queue, spoilt, retain } => subs::create_queue(naive, *queue, *spoilt, *retain),
-            Op::UpdateQueue { queue, ttl_ms, priorities, revision, retain } => {
+            Input::Create { queue, spoilt, retain } => subs::create_queue(naive, *queue, *spoilt, *retain),
+            Input::UpdateQueue { queue, ttl_ms, priorities, revision, retain } => {
                 subs::update_queue(naive, *queue, (*ttl_ms, *priorities), *retain, *revision)
             }
-            Op::Delete { queue } => Verb::DeleteQueue(DeleteQueue { namespace, name: QUEUES[*queue].into() }),
-            Op::Purge { queue } => Verb::Purge(Purge { namespace, name: QUEUES[*queue].into() }),
-            Op::CreateSub { place, shape, filtered, begin, spoilt } => {
+            Input::Delete { queue } => {
+                Op::DeleteQueue(DeleteQueue { namespace, name: QUEUES[*queue].into() })
+            }
+            Input::Purge { queue } => Op::Purge(Purge { namespace, name: QUEUES[*queue].into() }),
+            Input::CreateSub { place, shape, filtered, begin, spoilt } => {
                 subs::create_sub(naive, *place, *shape, *filtered, *begin, *spoilt)
             }
-            Op::UpdateSub { place, shape, filtered, revision, spoilt } => {
+            Input::UpdateSub { place, shape, filtered, revision, spoilt } => {
                 subs::update_sub(naive, *place, *shape, *filtered, *revision, *spoilt)
             }
-            Op::DeleteSub { place } => subs::delete_sub(*place),
-            Op::Pause { place, paused } => subs::pause(*place, *paused),
-            Op::Seek { place, begin } => subs::seek(naive, *place, *begin),
-            Op::Open { .. } => self.open(naive),
-            Op::Close { producer, stale } => {
+            Input::DeleteSub { place } => subs::delete_sub(*place),
+            Input::Pause { place, paused } => subs::pause(*place, *paused),
+            Input::Seek { place, begin } => subs::seek(naive, *place, *begin),
+            Input::Open { .. } => self.open(naive),
+            Input::Close { producer, stale } => {
                 let (producer, epoch, ..) = publish::known_producer(naive, *producer);
-                Verb::CloseProducer(CloseProducer { producer, epoch: epoch + stale_by(*stale) })
+                Op::CloseProducer(CloseProducer { producer, epoch: epoch + stale_by(*stale) })
             }
-            Op::Publish(publishing) => publishing.resolve(naive),
-            Op::Transact(transacting) => transacting.resolve(naive),
-            Op::Attach { session, place, credit } => Verb::Attach(Attach {
+            Input::Publish(publishing) => publishing.resolve(naive),
+            Input::Transact(transacting) => transacting.resolve(naive),
+            Input::Attach { session, place, credit } => Op::Attach(Attach {
                 namespace,
                 queue: QUEUES[place.0].into(),
                 subscription: sub_name(place.1, credit % 2 == 0),
@@ -256,37 +259,39 @@ impl Op {
                 // As few as one message has, or as many as some have, or the default.
                 credit_bytes: [0, 1, 40, 200][usize::from(*session) % 4],
             }),
-            Op::Credit { consumer: at, credit, stale, away } => {
+            Input::Credit { consumer: at, credit, stale, away } => {
                 let (consumer, generation) = consumer(*at);
                 let generation = generation + stale_by(*stale);
-                Verb::Credit(Credit { consumer, generation, credit: *credit, away: *away })
+                Op::Credit(Credit { consumer, generation, credit: *credit, away: *away })
             }
-            Op::Detach { consumer: at, stale, died } => {
+            Input::Detach { consumer: at, stale, died } => {
                 let (consumer, generation) = consumer(*at);
-                Verb::Detach(Detach { consumer, generation: generation + stale_by(*stale), died: *died })
+                Op::Detach(Detach { consumer, generation: generation + stale_by(*stale), died: *died })
             }
-            Op::Settle { consumer: at, picks } => settle::resolve(naive, *at, consumer(*at).0, picks),
-            Op::Reschedule { queue, share, when } => crate::parked::reschedule(naive, *queue, *share, *when),
-            Op::Unpark { place, share, action, chosen } => {
+            Input::Settle { consumer: at, picks } => settle::resolve(naive, *at, consumer(*at).0, picks),
+            Input::Reschedule { queue, share, when } => {
+                crate::parked::reschedule(naive, *queue, *share, *when)
+            }
+            Input::Unpark { place, share, action, chosen } => {
                 crate::parked::unpark(naive, *place, *share, *action, *chosen)
             }
-            Op::PutUser(putting) => putting.resolve(naive),
-            Op::Note { act, long } => {
+            Input::PutUser(putting) => putting.resolve(naive),
+            Input::RecordAudit { act, long } => {
                 let subject = "n".repeat(if *long { 129 } else { 2 });
-                Verb::Note(Note { act: *act, subject, done: true })
+                Op::RecordAudit(RecordAudit { act: *act, subject, done: true })
             }
-            Op::PutNamespace(putting) => putting.resolve(naive),
-            Op::Tick => Verb::Tick(Tick {}),
-            Op::BeginEpoch { numbers_from } => Verb::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),
-            Op::RaiseVersion { to } => Verb::RaiseVersion(RaiseVersion { to: *to }),
-            Op::GiveNodeIds { above, count } => {
-                Verb::GiveNodeIds(GiveNodeIds { above: *above, count: *count })
+            Input::PutNamespace(putting) => putting.resolve(naive),
+            Input::Tick => Op::Tick(Tick {}),
+            Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),
+            Input::RaiseVersion { to } => Op::RaiseVersion(RaiseVersion { to: *to }),
+            Input::GiveNodeIds { above, count } => {
+                Op::GiveNodeIds(GiveNodeIds { above: *above, count: *count })
             }
         }
     }
 
-    fn open(&self, naive: &Naive) -> Verb {
-        let Op::Open { producer, ttl_ms, holder, resume } = self else { panic!("it opens nothing") };
+    fn open(&self, naive: &Naive) -> Op {
+        let Input::Open { producer, ttl_ms, holder, resume } = self else { panic!("it opens nothing") };
         let session = format!("producer-{producer}");
         let resume = match resume {
             Resume::No => 0,
@@ -294,6 +299,6 @@ impl Op {
             Resume::Another => publish::known_producer(naive, producer + 1).0,
         };
         let (ttl_ms, holder) = (*ttl_ms, Bytes::from(vec![*holder; 16]));
-        Verb::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
+        Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
     }
 }

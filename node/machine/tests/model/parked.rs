@@ -1,7 +1,7 @@
 //! Random redrives and discards, and what becomes of delayed messages.
 
 use proptest::prelude::*;
-use quorate_machine::command::{Reschedule, Selector, Unpark, Verb};
+use quorate_machine::command::{Op, Reschedule, Selector, Unpark};
 use quorate_model::naive::{At, Naive, Queue, Row};
 
 use crate::ops::{Place, QUEUES, find, namespace, share_of, sub_name};
@@ -60,7 +60,7 @@ pub fn when() -> impl Strategy<Value = When> {
 }
 
 /// Mostly where something is parked: then the place is only where to begin looking.
-pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chosen) -> Verb {
+pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chosen) -> Op {
     let parked_at = |place: Place| match find(naive, place) {
         Some((_, sub)) => sub.open().filter(|row| sub.is_parked(row)).collect(),
         None => Vec::<&Row>::new(),
@@ -95,7 +95,7 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
         Chosen::Backwards => Selector { from_position: position + 1, to_position: position, ..all },
         Chosen::BadFilter => Selector { filter: crate::settings::Spoilt::Filter(0).filter(None), ..all },
     };
-    Verb::Unpark(Unpark {
+    Op::Unpark(Unpark {
         namespace: namespace(),
         queue: QUEUES[place.0].into(),
         subscription: sub_name(place.1, share.is_multiple_of(2)),
@@ -106,7 +106,7 @@ pub fn unpark(naive: &Naive, place: Place, share: u8, action: i32, chosen: Chose
 }
 
 /// Mostly a message that is delayed somewhere.
-pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Verb {
+pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Op {
     let delayed_in = |queue: &Queue| {
         let rows = queue.subs.values().flat_map(|sub| sub.open());
         rows.filter(|row| row.at == At::Delayed).map(|row| row.position).collect::<Vec<u64>>()
@@ -129,5 +129,5 @@ pub fn reschedule(naive: &Naive, queue: usize, share: u8, when: When) -> Verb {
         _ => String::new(),
     };
     let position = if id.is_empty() || share.is_multiple_of(25) { position } else { 0 };
-    Verb::Reschedule(Reschedule { namespace: namespace(), queue: name.into(), position, deliver_at_ms, id })
+    Op::Reschedule(Reschedule { namespace: namespace(), queue: name.into(), position, deliver_at_ms, id })
 }

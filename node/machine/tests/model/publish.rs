@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
-use quorate_machine::command::{Publish, Verb};
+use quorate_machine::command::{Op, Publish};
 use quorate_machine::message::{Header, Message, attributes};
 use quorate_model::naive::Naive;
 
@@ -149,7 +149,7 @@ impl Written {
 }
 
 impl Publishing {
-    pub fn resolve(&self, naive: &Naive) -> Verb {
+    pub fn resolve(&self, naive: &Naive) -> Op {
         let (mut producer, mut epoch, last_seq, acked_seq) = known_producer(naive, self.producer);
         let mut first_seq = last_seq + 1;
         let mut acked = (acked_seq + self.acks).min(last_seq);
@@ -180,7 +180,7 @@ impl Publishing {
             Twist::AcksAhead => acked = last_seq + 1 + self.back,
             Twist::LengthsOff => lengths[0] += 1,
         }
-        Verb::Publish(Publish {
+        Op::Publish(Publish {
             namespace: String::new(),
             queue: name.into(),
             producer,

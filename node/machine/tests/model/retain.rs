@@ -1,7 +1,7 @@
 //! Random settings of what a queue retains, and what a search comes across of them.
 
 use proptest::prelude::*;
-use quorate_machine::command::{OnFull, Retain, Verb};
+use quorate_machine::command::{OnFull, Op, Retain};
 use quorate_machine::effect::Effect;
 use quorate_machine::reply::{Outcome, Reply};
 use quorate_model::naive::{At, Naive, Queue, Sub, Together};
@@ -79,21 +79,21 @@ impl Was {
     }
 
     /// Counts what a command brought about.
-    pub fn count(&self, naive: &Naive, queue: &Queue, verb: &Verb, effects: &[Effect], tally: &mut Tally) {
+    pub fn count(&self, naive: &Naive, queue: &Queue, op: &Op, effects: &[Effect], tally: &mut Tally) {
         let (before, retain) = (&self.0, queue.settings.retain);
         let is_gone = |batch: &&Together| !queue.batches.iter().any(|other| other.first == batch.first);
         for batch in before.batches.iter().filter(is_gone).filter(|batch| !batch.is_past) {
             let after = queue.messages_from(batch.end);
             let bytes: usize = after.iter().map(|message| message.bytes.len()).sum();
-            let is_tick = matches!(verb, Verb::Tick(_));
+            let is_tick = matches!(op, Op::Tick(_));
             let too_old = queue.too_old_ms(batch).is_some_and(|time_ms| time_ms <= naive.now_ms);
-            let is_publish = matches!(verb, Verb::Publish(_));
+            let is_publish = matches!(op, Op::Publish(_));
             add(tally, "left by age", (is_tick && too_old).into());
             let too_many = retain.count > 0 && after.len() as u64 >= retain.count;
             add(tally, "left by number", (is_publish && too_many).into());
             let too_much = retain.bytes > 0 && bytes as u64 >= retain.bytes;
             add(tally, "left by size", (is_publish && too_much).into());
-            add(tally, "left by an update", matches!(verb, Verb::UpdateQueue(_)).into());
+            add(tally, "left by an update", matches!(op, Op::UpdateQueue(_)).into());
         }
         let are_new = before.messages.len()..queue.messages.len();
         let superseded = |queue: &Queue| {
@@ -109,7 +109,7 @@ impl Was {
             let is_of =
                 |effect: &&Effect| matches!(effect, Effect::Revoked { lease, .. } if lease.queue == queue.id);
             let revoked = effects.iter().filter(is_of).count() as u64;
-            add(tally, "dropped while leased", if matches!(verb, Verb::Publish(_)) { revoked } else { 0 });
+            add(tally, "dropped while leased", if matches!(op, Op::Publish(_)) { revoked } else { 0 });
         }
     }
 

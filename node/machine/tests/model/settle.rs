@@ -1,7 +1,7 @@
 //! Random settles.
 
 use proptest::prelude::*;
-use quorate_machine::command::{Settle, SettleRange, Verb};
+use quorate_machine::command::{Op, Settle, SettleRange};
 use quorate_model::naive::{At, Naive, Row, Sub};
 
 use crate::ops::share_of;
@@ -69,7 +69,7 @@ pub fn sub_of(naive: &Naive, consumer: u64) -> Option<&Sub> {
 }
 
 /// A settle by one of those that hold something, mostly; or else by anyone.
-pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Verb {
+pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Op {
     let holds = |id: &u64| sub_of(naive, *id).is_some_and(|sub| !sub.held(*id).is_empty());
     let holders: Vec<u64> = naive.consumers.keys().copied().filter(holds).collect();
     let holder = share_of(&holders, share * 7).filter(|_| !share.is_multiple_of(8));
@@ -79,7 +79,7 @@ pub fn resolve(naive: &Naive, share: usize, anyone: u64, picks: &[Pick]) -> Verb
     if let [Pick { reason: 4, .. }] = picks {
         reasons[3] = reasons[3].repeat(257);
     }
-    Verb::Settle(Settle { consumer, ranges, reasons })
+    Op::Settle(Settle { consumer, ranges, reasons })
 }
 
 impl Pick {

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, DeleteSub, OnFull, Order, Pause, QueueSettings, Seek, Settings, Start, StartKind,
-    UpdateQueue, UpdateSub, Verb,
+    CreateQueue, CreateSub, DeleteSub, OnFull, Op, Order, Pause, QueueSettings, Seek, Settings, Start,
+    StartKind, UpdateQueue, UpdateSub,
 };
 use quorate_machine::reply::{Outcome, Reply};
 use quorate_model::naive::{Naive, Queue, Sub};
@@ -33,7 +33,7 @@ pub enum Begin {
 pub enum Revision {
     Any,
     Current,
-    Former,
+    Tombstone,
 }
 
 pub fn begin() -> impl Strategy<Value = Begin> {
@@ -48,7 +48,7 @@ pub fn begin() -> impl Strategy<Value = Begin> {
 }
 
 pub fn revision() -> impl Strategy<Value = Revision> {
-    prop_oneof![3 => Just(Revision::Any), 3 => Just(Revision::Current), 1 => Just(Revision::Former)]
+    prop_oneof![3 => Just(Revision::Any), 3 => Just(Revision::Current), 1 => Just(Revision::Tombstone)]
 }
 
 impl Begin {
@@ -81,7 +81,7 @@ impl Revision {
         match self {
             Revision::Any => 0,
             Revision::Current => current,
-            Revision::Former => {
+            Revision::Tombstone => {
                 if current > 1 {
                     current - 1
                 } else {
@@ -92,7 +92,7 @@ impl Revision {
     }
 }
 
-pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -> Verb {
+pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -> Op {
     let retain = of_created(naive.queues.get(QUEUES[queue]), drawn);
     let mut own = QueueSettings { retain, ..queue_settings(queue) };
     let mut settings = usual(queue, 0);
@@ -102,7 +102,7 @@ pub fn create_queue(naive: &Naive, queue: usize, spoilt: Spoilt, drawn: Drawn) -
         _ => settings = spoilt.settings(settings),
     }
     let filter = if queue == 3 { Filtered::Some(0) } else { Filtered::No };
-    Verb::CreateQueue(CreateQueue {
+    Op::CreateQueue(CreateQueue {
         namespace: spoilt.namespace(),
         name: spoilt.name(QUEUES[queue]),
         settings,
@@ -130,7 +130,7 @@ pub fn update_queue(
     (ttl_ms, priorities): (u64, bool),
     drawn: Drawn,
     revision: Revision,
-) -> Verb {
+) -> Op {
     let known = naive.queues.get(QUEUES[queue]);
     let revision = revision.of(known.map(|row| row.revision));
     // A queue that had priorities mostly keeps them.
@@ -157,7 +157,7 @@ pub fn update_queue(
     };
     let queue_settings =
         QueueSettings { ttl_ms, priorities, max_length, max_bytes, on_full, retain, trace_bytes };
-    Verb::UpdateQueue(UpdateQueue {
+    Op::UpdateQueue(UpdateQueue {
         namespace: namespace(),
         name: QUEUES[queue].into(),
         queue: queue_settings,
@@ -177,7 +177,7 @@ pub fn create_sub(
     filtered: Filtered,
     begin: Begin,
     spoilt: Spoilt,
-) -> Verb {
+) -> Op {
     let queue = naive.queues.get(QUEUES[place.0]);
     let known = find(naive, place).map(|(_, sub)| sub);
     let settings = shape_at.map_or_else(|| usual(place.0, place.1), shape);
@@ -186,7 +186,7 @@ pub fn create_sub(
         Some(sub) if shape_at.is_none() => (sub.settings, sub.filter.clone(), sub.forward.clone()),
         _ => (settings, filtered.filter(), forward::usual(place.0, place.1)),
     };
-    Verb::CreateSub(CreateSub {
+    Op::CreateSub(CreateSub {
         namespace: spoilt.namespace(),
         queue: QUEUES[place.0].into(),
         name: spoilt.name(SUBS[place.1]),
@@ -204,7 +204,7 @@ pub fn update_sub(
     filtered: Filtered,
     revision: Revision,
     spoilt: Spoilt,
-) -> Verb {
+) -> Op {
     let known = find(naive, place).map(|(_, sub)| sub);
     let order = known.map_or(Order::None, Sub::order);
     let per_key_inflight = known.map_or(0, |sub| sub.settings.per_key_inflight);
@@ -218,7 +218,7 @@ pub fn update_sub(
         (Spoilt::Defaults, Some(sub)) => sub.filter.clone(),
         (spoilt, _) => spoilt.filter(filtered.filter()),
     };
-    Verb::UpdateSub(UpdateSub {
+    Op::UpdateSub(UpdateSub {
         namespace: spoilt.namespace(),
         queue: QUEUES[place.0].into(),
         name: sub_name(place.1, shape_at.is_multiple_of(2)),
@@ -232,34 +232,34 @@ pub fn update_sub(
     })
 }
 
-pub fn delete_sub(place: Place) -> Verb {
+pub fn delete_sub(place: Place) -> Op {
     let (queue, name) = (QUEUES[place.0].into(), SUBS[place.1].into());
-    Verb::DeleteSub(DeleteSub { namespace: namespace(), queue, name })
+    Op::DeleteSub(DeleteSub { namespace: namespace(), queue, name })
 }
 
-pub fn pause(place: Place, paused: bool) -> Verb {
+pub fn pause(place: Place, paused: bool) -> Op {
     let (queue, name) = (QUEUES[place.0].into(), sub_name(place.1, paused));
-    Verb::Pause(Pause { namespace: namespace(), queue, name, paused })
+    Op::Pause(Pause { namespace: namespace(), queue, name, paused })
 }
 
-pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Verb {
+pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     let to = begin.start(naive.queues.get(QUEUES[place.0]));
     let (queue, name) = (QUEUES[place.0].into(), sub_name(place.1, to.at.is_multiple_of(2)));
-    Verb::Seek(Seek { namespace: namespace(), queue, name, to })
+    Op::Seek(Seek { namespace: namespace(), queue, name, to })
 }
 
 /// A name has to be used, given up and given again in one history for these: they are rarer than the others.
 pub const GOES_ON: [&str; 2] = ["a queue goes on under its name", "a subscription goes on with the tokens"];
 
 /// Counts names that go on where a former queue or subscription of theirs ended.
-pub fn count(naive: &Naive, verb: &Verb, answer: &Outcome, tally: &mut Tally) {
-    match (verb, answer) {
-        (Verb::CreateQueue(command), Ok(Reply::QueueCreated { created: true, .. })) => {
+pub fn count(naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
+    match (op, answer) {
+        (Op::CreateQueue(command), Ok(Reply::QueueCreated { created: true, .. })) => {
             let goes_on = |queue: &Queue| queue.before > 0 && queue.last_token > 0;
             let case = naive.queues.get(&command.name).is_some_and(goes_on);
             add(tally, GOES_ON[0], case.into());
         }
-        (Verb::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
+        (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => {
             let sub = naive.queues.get(&command.queue).and_then(|queue| queue.subs.get(&command.name));
             let case = sub.is_some_and(|sub| sub.last_token > 0);
             add(tally, GOES_ON[1], case.into());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_machine::command::{Action, Order, Start, StartKind, Verb};
+use quorate_machine::command::{Action, Op, Order, Start, StartKind};
 use quorate_machine::effect::Effect;
 use quorate_machine::reply::{LeftHow, Outcome, Refusal, Reply};
 use quorate_model::naive::{At, Naive, Queue, Row, Sub};
@@ -122,7 +122,7 @@ impl Before {
     }
 
     /// Counts what a command brought about.
-    pub fn count(&self, naive: &Naive, verb: &Verb, answer: &Outcome, tally: &mut Tally) {
+    pub fn count(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         match answer {
             Ok(reply) => add(tally, of_reply(reply), 1),
             Err(refusal) => add(tally, of_refusal(refusal), 1),
@@ -144,60 +144,58 @@ impl Before {
             }
             let is_hole = |pair: &[quorate_model::naive::Together]| pair[0].end < pair[1].first;
             add(tally, "batch gone before others", queue.batches.windows(2).any(is_hole).into());
-            if let Verb::Publish(command) = verb {
+            if let Op::Publish(command) = op {
                 let again = id_again(queue)
                     .filter(|_| naive.queues.get(&command.queue).is_some_and(|one| one.id == queue.id));
                 add(tally, "id given again after its message was done", again.is_some().into());
             }
         }
-        self.retained(naive, verb, answer, tally);
+        self.retained(naive, op, answer, tally);
         for (id, sub) in subs(naive) {
             match self.subs.get(&id) {
-                Some(before) => self.sub(before, &sub, verb, tally),
+                Some(before) => self.sub(before, &sub, op, tally),
                 None => add(tally, "expired before a new subscription looked", sub.counts.expired),
             }
         }
-        let revoked = self.effects(naive, verb, tally);
-        let case = match (verb, answer) {
-            (Verb::Purge(_), Ok(_)) => "purged",
-            (Verb::Transact(command), answer) => transact::case(command, answer),
-            (Verb::Reschedule(command), Ok(_)) if !command.id.is_empty() => "rescheduled by id",
-            (Verb::Reschedule(command), Ok(_)) if command.deliver_at_ms == 0 => "cancelled",
-            (Verb::Reschedule(command), Ok(_)) if command.deliver_at_ms <= self.now_ms => {
-                "rescheduled at once"
-            }
-            (Verb::Reschedule(_), Ok(_)) => "moved to another time",
-            (Verb::Unpark(command), Ok(Reply::Unparked { messages: 2.., .. })) => {
+        let revoked = self.effects(naive, op, tally);
+        let case = match (op, answer) {
+            (Op::Purge(_), Ok(_)) => "purged",
+            (Op::Transact(command), answer) => transact::case(command, answer),
+            (Op::Reschedule(command), Ok(_)) if !command.id.is_empty() => "rescheduled by id",
+            (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms == 0 => "cancelled",
+            (Op::Reschedule(command), Ok(_)) if command.deliver_at_ms <= self.now_ms => "rescheduled at once",
+            (Op::Reschedule(_), Ok(_)) => "moved to another time",
+            (Op::Unpark(command), Ok(Reply::Unparked { messages: 2.., .. })) => {
                 if command.selector == Default::default() {
                     "all of a selector"
                 } else {
                     "some of a selector"
                 }
             }
-            (Verb::UpdateQueue(_) | Verb::UpdateSub(_), Ok(_)) if !self.changes(naive) => {
+            (Op::UpdateQueue(_) | Op::UpdateSub(_), Ok(_)) if !self.changes(naive) => {
                 "updated with nothing new"
             }
-            (Verb::Seek(command), Ok(_)) => begun(&command.to),
-            (Verb::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => begun(&command.start),
+            (Op::Seek(command), Ok(_)) => begun(&command.to),
+            (Op::CreateSub(command), Ok(Reply::SubCreated { created: true, .. })) => begun(&command.start),
             _ => "another command",
         };
         add(tally, case, 1);
-        add(tally, "sought with leases", (revoked && matches!(verb, Verb::Seek(_))).into());
+        add(tally, "sought with leases", (revoked && matches!(op, Op::Seek(_))).into());
     }
 
     /// Counts what a command's effects say. Whether a lease was revoked.
-    fn effects(&self, naive: &Naive, verb: &Verb, tally: &mut Tally) -> bool {
+    fn effects(&self, naive: &Naive, op: &Op, tally: &mut Tally) -> bool {
         let mut revoked = false;
         for effect in &naive.effects[self.effects..] {
-            let is_expiry = matches!((verb, effect), (Verb::Tick(_), Effect::KvChanged { .. }));
+            let is_expiry = matches!((op, effect), (Op::Tick(_), Effect::KvChanged { .. }));
             add(tally, "key expired", is_expiry.into());
             let Effect::Revoked { consumer, lease } = effect else { continue };
             revoked = true;
             let order = sub_of(naive, *consumer).map(Sub::order);
-            let case = match verb {
-                Verb::Settle(_) if order == Some(Order::Key) => "revoked by key",
-                Verb::Settle(_) => "revoked by total",
-                Verb::Tick(_) if lease.deadline_ms > self.now_ms => "revoked behind a lease that ended",
+            let case = match op {
+                Op::Settle(_) if order == Some(Order::Key) => "revoked by key",
+                Op::Settle(_) => "revoked by total",
+                Op::Tick(_) if lease.deadline_ms > self.now_ms => "revoked behind a lease that ended",
                 _ => "revoked otherwise",
             };
             add(tally, case, 1);
@@ -205,16 +203,16 @@ impl Before {
         revoked
     }
 
-    fn retained(&self, naive: &Naive, verb: &Verb, answer: &Outcome, tally: &mut Tally) {
+    fn retained(&self, naive: &Naive, op: &Op, answer: &Outcome, tally: &mut Tally) {
         for (name, queue) in &naive.queues {
             let Some(was) = self.queues.get(&queue.id) else { continue };
-            was.count(naive, queue, verb, &naive.effects[self.effects..], tally);
-            if let Verb::Seek(command) = verb
+            was.count(naive, queue, op, &naive.effects[self.effects..], tally);
+            if let Op::Seek(command) = op
                 && command.queue == *name
             {
                 was.sought(queue, &command.name, answer, tally);
             }
-            let Verb::UpdateQueue(command) = verb else { continue };
+            let Op::UpdateQueue(command) = op else { continue };
             let differs = command.queue.retain.latest_per_key != queue.settings.retain.latest_per_key;
             let is_refused = matches!(answer, Err(Refusal::Invalid { field: "retain", .. }));
             let case = "latest per key cannot be changed";
@@ -229,29 +227,29 @@ impl Before {
         self.revisions != queues || before.ne(subs(naive).values().map(|sub| sub.revision))
     }
 
-    fn sub(&self, before: &Sub, sub: &Sub, verb: &Verb, tally: &mut Tally) {
-        if matches!(verb, Verb::UpdateSub(_)) && before.revision < sub.revision {
+    fn sub(&self, before: &Sub, sub: &Sub, op: &Op, tally: &mut Tally) {
+        if matches!(op, Op::UpdateSub(_)) && before.revision < sub.revision {
             add(tally, "subscription updated", 1);
         }
-        if matches!(verb, Verb::Seek(_)) {
+        if matches!(op, Op::Seek(_)) {
             return;
         }
-        let case = if matches!(verb, Verb::Tick(_)) { "expired" } else { "expired as it went back" };
+        let case = if matches!(op, Op::Tick(_)) { "expired" } else { "expired as it went back" };
         add(tally, case, sub.counts.expired - before.counts.expired);
-        let by_hand = matches!(verb, Verb::Unpark(_));
+        let by_hand = matches!(op, Op::Unpark(_));
         let case = if by_hand { "discarded by hand" } else { "discarded when exhausted" };
         add(tally, case, sub.counts.discarded - before.counts.discarded);
         add(tally, "dropped", sub.counts.dropped - before.counts.dropped);
         let mut keys_left =
             before.parked_keys.iter().filter(|key| !sub.parked_keys.contains(*key)).peekable();
         let ended = keys_left.peek().is_some();
-        let case = match verb {
-            Verb::Unpark(command) if command.action() == Action::Redrive && ended => {
+        let case = match op {
+            Op::Unpark(command) if command.action() == Action::Redrive && ended => {
                 let by_one = command.selector.from_position > 0 || command.selector.filter.is_some();
                 if by_one { "key redriven by one of its messages" } else { "key redriven" }
             }
-            Verb::Unpark(_) if ended => "key discarded",
-            Verb::Unpark(_)
+            Op::Unpark(_) if ended => "key discarded",
+            Op::Unpark(_)
                 if sub.counts.discarded > before.counts.discarded && !sub.parked_keys.is_empty() =>
             {
                 "key stays parked after a discard"

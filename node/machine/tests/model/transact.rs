@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::command::{
-    Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
-    SettleLease, TakeParked, Transact, Verb,
+    Cancel, Condition, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow, RequireTail,
+    RequireVersion, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_model::naive::{self, At, Naive};
@@ -207,7 +207,7 @@ impl Wanted {
 }
 
 impl Transacting {
-    pub fn resolve(&self, naive: &Naive) -> Verb {
+    pub fn resolve(&self, naive: &Naive) -> Op {
         let (mut producer, mut epoch, ..) = known_producer(naive, self.producer);
         let row = naive.producers.get(&producer);
         let last = row.and_then(|row| row.transactions.keys().last().copied()).unwrap_or(0);
@@ -226,8 +226,8 @@ impl Transacting {
         let mut settle = Vec::new();
         let mut reasons = Vec::new();
         for (share, pick) in &self.settle {
-            let verb = settle::resolve(naive, (*share).into(), 1, std::slice::from_ref(pick));
-            let Verb::Settle(command) = verb else { panic!("a settle") };
+            let op = settle::resolve(naive, (*share).into(), 1, std::slice::from_ref(pick));
+            let Op::Settle(command) = op else { panic!("a settle") };
             let sub = settle::sub_of(naive, command.consumer);
             let (queue, subscription) =
                 sub.map_or_else(Default::default, |sub| names_of(naive, sub.queue, sub.id));
@@ -247,7 +247,7 @@ impl Transacting {
             };
             PublishTo { queue, ..publish }
         });
-        Verb::Transact(Transact {
+        Op::Transact(Transact {
             namespace: namespace(),
             producer,
             epoch,
@@ -271,8 +271,8 @@ impl Putting {
     }
 }
 
-fn publish_to(verb: Verb) -> PublishTo {
-    let Verb::Publish(command) = verb else { panic!("a publish") };
+fn publish_to(op: Op) -> PublishTo {
+    let Op::Publish(command) = op else { panic!("a publish") };
     let quorate_machine::command::Publish { queue, lengths, messages, attributes, .. } = command;
     PublishTo { queue, lengths, messages, attributes }
 }

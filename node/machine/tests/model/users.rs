@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User, Verb};
+use quorate_machine::command::{ApiToken, Grant, Op, Permission, PutUser, Resource, User};
 use quorate_model::naive::Naive;
 
 const NAMES: [&str; 3] = ["ada", "ben", "cleo"];
@@ -80,7 +80,7 @@ fn spoil(user: &mut User, how: usize) {
 }
 
 impl Putting {
-    pub fn resolve(self, naive: &Naive) -> Verb {
+    pub fn resolve(self, naive: &Naive) -> Op {
         let Self { name, shape, stale, spoilt } = self;
         let name = if spoilt == Some(0) && stale { "a b" } else { NAMES[name] }.to_owned();
         let known = naive.users.get(&name).map_or(0, |known| known.revision);
@@ -88,6 +88,6 @@ impl Putting {
         if let (Some(user), Some(how)) = (&mut user, spoilt) {
             spoil(user, how);
         }
-        Verb::PutUser(PutUser { name, revision: known + u64::from(stale), user })
+        Op::PutUser(PutUser { name, revision: known + u64::from(stale), user })
     }
 }

@@ -1,33 +1,33 @@
 //! The record of administrative acts: who did what, in order, and no more than the last ones.
 
 use crate::common::{World, publish};
-use quorate_machine::command::{Act, Batch, By, Command, CreateQueue, DeleteQueue, Note, Verb};
+use quorate_machine::command::{Act, Actor, Batch, Command, CreateQueue, DeleteQueue, Op, RecordAudit};
 use quorate_machine::limits::ACTS_MAX;
 use quorate_machine::{apply, read};
 use quorate_model::compare;
 use quorate_model::naive::Naive;
 
-fn by(user: &str, verb: Verb) -> Command {
-    Command { by: Some(By { user: user.into(), token: "t".into() }), ..Command::from(verb) }
+fn by(user: &str, op: Op) -> Command {
+    Command { by: Some(Actor { user: user.into(), token: "t".into() }), ..Command::from(op) }
 }
 
-fn create(name: &str) -> Verb {
-    Verb::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() })
+fn create(name: &str) -> Op {
+    Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() })
 }
 
-fn note(subject: String) -> Verb {
-    Verb::Note(Note { act: Act::RemoveMember.into(), subject, done: true })
+fn note(subject: String) -> Op {
+    Op::RecordAudit(RecordAudit { act: Act::RemoveMember.into(), subject, done: true })
 }
 
 #[test]
 fn what_somebody_did_is_recorded_and_what_a_program_did_is_not() {
     let (mut world, mut naive) = (World::new(), Naive::default());
-    let missing = Verb::DeleteQueue(DeleteQueue { name: "none".into(), ..DeleteQueue::default() });
+    let missing = Op::DeleteQueue(DeleteQueue { name: "none".into(), ..DeleteQueue::default() });
     let commands = vec![
         by("ada", create("jobs")),
         by("ben", missing),
         create("unsaid").into(),
-        by("ada", Verb::Publish(publish("jobs", (0, 0), 0, &["a"]))),
+        by("ada", Op::Publish(publish("jobs", (0, 0), 0, &["a"]))),
         by("ada", note("n4".into())),
     ];
     let batch = Batch::new(world.clock_ms, commands);

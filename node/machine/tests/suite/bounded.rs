@@ -3,8 +3,8 @@
 use crate::common::{World, attach};
 use bytes::Bytes;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, OnExhausted, OnFull, Order, Publish, PublishTo, QueueSettings, Settings, Start,
-    StartKind, Tick, Transact, UpdateQueue, Verb,
+    CreateQueue, CreateSub, OnExhausted, OnFull, Op, Order, Publish, PublishTo, QueueSettings, Settings,
+    Start, StartKind, Tick, Transact, UpdateQueue,
 };
 use quorate_machine::limits::{CREDIT_MAX, ENTRY_ROWS, TICK_ROWS};
 use quorate_machine::message::{Message, attributes};
@@ -22,12 +22,12 @@ fn keyed() -> Settings {
     Settings { order: Order::Key.into(), lease_ms: 1000, ..Settings::default() }
 }
 
-fn publish(messages: impl Iterator<Item = Message>) -> Verb {
+fn publish(messages: impl Iterator<Item = Message>) -> Op {
     let messages: Vec<Message> = messages.collect();
     let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
     let encoded: Vec<Vec<u8>> = messages.iter().map(prost::Message::encode_to_vec).collect();
     let (lengths, messages) = Publish::pack(&encoded);
-    Verb::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes, ..Publish::default() })
+    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes, ..Publish::default() })
 }
 
 fn message(number: u64) -> Message {
@@ -40,21 +40,21 @@ fn message(number: u64) -> Message {
 
 fn create(world: &mut World, settings: Settings, queue: QueueSettings) {
     let command = CreateQueue { name: "jobs".into(), settings, queue, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(command)).expect("the name is free");
+    world.one(Op::CreateQueue(command)).expect("the name is free");
 }
 
 fn subscribe(world: &mut World, name: &str, settings: Settings) {
     let start = Start { kind: StartKind::Latest.into(), at: 0 };
     let (queue, name) = ("jobs".into(), name.into());
     let command = CreateSub { queue, name, settings, start, ..CreateSub::default() };
-    world.one(Verb::CreateSub(command)).expect("the name is free");
+    world.one(Op::CreateSub(command)).expect("the name is free");
 }
 
 /// Lets time pass until nothing is due any more. Returns how many entries that took; each did something, and
 /// none too much.
 fn catch_up(world: &mut World) -> u64 {
     for entries in 1.. {
-        world.one(Verb::Tick(Tick {})).expect("a tick is carried out");
+        world.one(Op::Tick(Tick {})).expect("a tick is carried out");
         let last = world.last.as_ref().expect("an entry was applied");
         assert!(last.rows <= ROWS_MAX, "entry {entries} touched {} rows: {:?}", last.rows, last.steps);
         if last.next_deadline_ms.is_none_or(|due_ms| due_ms > world.clock_ms) {
@@ -94,7 +94,7 @@ fn what_is_due_at_once_is_ready_in_its_order_and_nothing_overtakes() {
         world.after(1000);
         let mut got = Vec::new();
         for _ in 0..100_000 {
-            world.one(Verb::Tick(Tick {})).expect("a tick is carried out");
+            world.one(Op::Tick(Tick {})).expect("a tick is carried out");
             let mut new = std::collections::VecDeque::from(world.got());
             while let Some(one) = new.pop_front() {
                 got.push(one.position);
@@ -162,7 +162,7 @@ fn leases_of_many_keys_that_end_at_once_are_several_entries() {
         for consumer in 1..=CONSUMERS {
             let consumer = consumer.into();
             let credit = quorate_machine::command::Credit { consumer, generation: 1, credit: 0, away: 0 };
-            world.one(Verb::Credit(credit)).expect("it is attached");
+            world.one(Op::Credit(credit)).expect("it is attached");
         }
         world.after(1000);
         let entries = catch_up(&mut world);
@@ -183,7 +183,7 @@ fn a_tick_says_what_it_did_in_the_order_of_what_was_due() {
     world.after(1000);
     let mut steps = Vec::new();
     while world.last.as_ref().is_some_and(|last| last.next_deadline_ms.is_some()) {
-        assert_eq!(world.one(Verb::Tick(Tick {})), Ok(Reply::Done));
+        assert_eq!(world.one(Op::Tick(Tick {})), Ok(Reply::Done));
         let last = world.last.as_ref().expect("an entry was applied");
         assert_eq!(last.steps[0].kind, Kind::Tick);
         steps.extend(last.steps[1..].iter().map(|step| (step.time_ms, step.first, step.end)));
@@ -209,7 +209,7 @@ fn who_ended_gets_no_more_of_the_keys_that_it_held() {
     catch_up(&mut world);
     assert_eq!(world.stat().leased, 2, "it has no credit left for the second message of a key");
     let detach = quorate_machine::command::Detach { consumer: 1, generation: 1, died: false };
-    world.one(Verb::Detach(detach)).expect("it is attached");
+    world.one(Op::Detach(detach)).expect("it is attached");
     assert_eq!(world.stat().leased, 1, "one is released, and the other has to wait");
     world.one(attach("jobs", 2, 9)).expect("there is room");
     catch_up(&mut world);
@@ -226,7 +226,7 @@ fn each_publish_of_a_transaction_says_what_it_dropped() {
     let queue =
         QueueSettings { max_length: 2, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
     let lowered = UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
-    world.one(Verb::UpdateQueue(lowered)).expect("a limit may be below what is there");
+    world.one(Op::UpdateQueue(lowered)).expect("a limit may be below what is there");
     let producer = world.open("p");
     let (lengths, messages) = Publish::pack(&[prost::Message::encode_to_vec(&message(0))]);
     let one = PublishTo { queue: "jobs".into(), lengths, messages, attributes: attributes(&message(0)) };
@@ -234,7 +234,7 @@ fn each_publish_of_a_transaction_says_what_it_dropped() {
     let (producer, epoch) = (producer.producer, producer.epoch);
     let command = Transact { producer, epoch, seq, publish, ..Transact::default() };
     world.rows_max = Some(36);
-    world.one(Verb::Transact(command)).expect("the oldest make room");
+    world.one(Op::Transact(command)).expect("the oldest make room");
     let steps = &world.last.as_ref().expect("an entry was applied").steps;
     let dropped = steps.iter().filter(|step| step.kind == Kind::Dropped);
     assert_eq!(dropped.map(|step| (step.first, step.end)).collect::<Vec<_>>(), [(22, 1), (23, 1)]);

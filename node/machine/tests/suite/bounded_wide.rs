@@ -9,9 +9,9 @@ use crate::common::{Clock, World, held_singly, holder, untimed};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Attach, Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, Detach, LeaseRange, OpenProducer,
+    Attach, Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, Detach, LeaseRange, Op, OpenProducer,
     Order, Outcome, Publish, PublishTo, Purge, Put, QueueSettings, Require, Retain, Seek, Settings, Settle,
-    Start, StartKind, Tick, Transact, Verb,
+    Start, StartKind, Tick, Transact,
 };
 use quorate_machine::limits::{
     CONSUMERS_MAX, CREDIT_MAX, KV_VALUE_BYTES_MAX, PER_KEY_INFLIGHT_MAX, PUBLISH_MESSAGES_MAX,
@@ -24,7 +24,7 @@ use quorate_machine::reply::{Refusal, Reply};
 
 /// What a case is called, the state it begins with, the command, and the most rows that it and each tick
 /// after it touch.
-type Case<'a> = (&'static str, &'a World, Verb, u64);
+type Case<'a> = (&'static str, &'a World, Op, u64);
 
 /// So many of the ticks after each are looked at.
 const TICKS: usize = 30;
@@ -41,8 +41,8 @@ fn keyed(per_key_inflight: u32) -> Settings {
     Settings { order, lease_ms: 60_000, per_key_inflight, jitter_percent: Some(0), ..Settings::default() }
 }
 
-fn attach(number: u64, subscription: &str, credit: u32) -> Verb {
-    Verb::Attach(Attach {
+fn attach(number: u64, subscription: &str, credit: u32) -> Op {
+    Op::Attach(Attach {
         queue: queue(),
         subscription: subscription.into(),
         session: Bytes::copy_from_slice(&u128::from(number).to_be_bytes()),
@@ -60,9 +60,9 @@ fn packed(messages: impl Iterator<Item = Message>) -> (Vec<u32>, Bytes, u32) {
     (lengths, messages, found)
 }
 
-fn publish(messages: impl Iterator<Item = Message>) -> Verb {
+fn publish(messages: impl Iterator<Item = Message>) -> Op {
     let (lengths, messages, attributes) = packed(messages);
-    Verb::Publish(Publish { queue: queue(), lengths, messages, attributes, ..Publish::default() })
+    Op::Publish(Publish { queue: queue(), lengths, messages, attributes, ..Publish::default() })
 }
 
 /// Messages with a key each of so many, and with ids from a number on.
@@ -79,7 +79,7 @@ fn messages(from: u64, count: u64, keys: u64) -> impl Iterator<Item = Message> {
 /// Does whatever is left to do.
 fn catch_up(world: &mut World) {
     while world.is_due() {
-        world.one(Verb::Tick(Tick {})).expect("a tick is carried out");
+        world.one(Op::Tick(Tick {})).expect("a tick is carried out");
     }
 }
 
@@ -99,7 +99,7 @@ impl Traced {
 fn new_world(settings: Settings, of_queue: QueueSettings) -> World {
     let mut world = World { unchecked: true, ..World::new() };
     let create = CreateQueue { name: queue(), settings, queue: of_queue, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(create)).expect("the name is free");
+    world.one(Op::CreateQueue(create)).expect("the name is free");
     world
 }
 
@@ -108,7 +108,7 @@ fn add_subs(world: &mut World, settings: Settings) {
         let start = Start { kind: StartKind::Earliest.into(), at: 0 };
         let (queue, name) = (queue(), format!("sub-{number}"));
         let command = CreateSub { queue, name, settings, start, ..CreateSub::default() };
-        world.one(Verb::CreateSub(command)).expect("the name is free");
+        world.one(Op::CreateSub(command)).expect("the name is free");
     }
 }
 
@@ -161,21 +161,21 @@ fn world_consumer(world: &World, number: u64) -> u64 {
 }
 
 /// What settles what a consumer holds, message by message.
-fn settle(world: &World, consumer: u64, outcome: Outcome) -> Verb {
+fn settle(world: &World, consumer: u64, outcome: Outcome) -> Op {
     let ranges = held_singly(&world.store, consumer, outcome, 0);
-    Verb::Settle(Settle { consumer, ranges, ..Settle::default() })
+    Op::Settle(Settle { consumer, ranges, ..Settle::default() })
 }
 
 /// The same without every second message: what continues each other would count as one range.
-fn every_second(verb: Verb) -> Verb {
-    let Verb::Settle(Settle { consumer, ranges, reasons }) = verb else { return verb };
+fn every_second(op: Op) -> Op {
+    let Op::Settle(Settle { consumer, ranges, reasons }) = op else { return op };
     let ranges = ranges.into_iter().step_by(2).collect();
-    Verb::Settle(Settle { consumer, ranges, reasons })
+    Op::Settle(Settle { consumer, ranges, reasons })
 }
 
 fn settle_all(world: &mut World, consumer: u64) {
-    let verb = settle(world, consumer, Outcome::Ack);
-    world.one(verb).expect("it holds them");
+    let op = settle(world, consumer, Outcome::Ack);
+    world.one(op).expect("it holds them");
     catch_up(world);
 }
 
@@ -217,41 +217,41 @@ fn with_routes(traced: Traced) -> World {
             routes,
             ..CreateQueue::default()
         };
-        world.one(Verb::CreateQueue(create)).expect("the name is free");
-        let Verb::Attach(waits) = attach(1000 + number, "", 8) else { unreachable!() };
-        world.one(Verb::Attach(Attach { queue: name, ..waits })).expect("there is room");
+        world.one(Op::CreateQueue(create)).expect("the name is free");
+        let Op::Attach(waits) = attach(1000 + number, "", 8) else { unreachable!() };
+        world.one(Op::Attach(Attach { queue: name, ..waits })).expect("there is room");
     }
     world
 }
 
-fn routed(subject: &str, messages: u64) -> Verb {
+fn routed(subject: &str, messages: u64) -> Op {
     let message = |number| Message { subject: format!("{subject}.{number}"), ..Message::default() };
     let (lengths, messages, attributes) = packed((0..messages).map(message));
     let publish = vec![PublishTo { queue: String::new(), lengths, messages, attributes }];
-    Verb::Transact(Transact { publish, ..Transact::default() })
+    Op::Transact(Transact { publish, ..Transact::default() })
 }
 
 /// The same, and as many and as long values over others as there may be: what is read of the former ones
 /// counts, too.
-fn routed_and_put(subject: &str, messages: u64) -> Verb {
-    let Verb::Transact(transact) = routed(subject, messages) else { unreachable!() };
+fn routed_and_put(subject: &str, messages: u64) -> Op {
+    let Op::Transact(transact) = routed(subject, messages) else { unreachable!() };
     let value = Bytes::from(vec![7; KV_VALUE_BYTES_MAX]);
     let put = Put { key: "k".into(), value, ..Put::default() };
-    Verb::Transact(Transact { put: vec![put; TRANSACTION_PARTS_MAX], ..transact })
+    Op::Transact(Transact { put: vec![put; TRANSACTION_PARTS_MAX], ..transact })
 }
 
 /// A producer with receipts that do not continue each other, and the publish that says that it has them.
-fn with_receipts(traced: Traced) -> (World, Verb) {
+fn with_receipts(traced: Traced) -> (World, Op) {
     let mut world = new_world(Settings::default(), traced.queue());
     let other = CreateQueue { name: "other".into(), ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(other)).expect("the name is free");
+    world.one(Op::CreateQueue(other)).expect("the name is free");
     let open = OpenProducer { session: "p".into(), holder: holder(1), ..OpenProducer::default() };
-    world.one(Verb::OpenProducer(open)).expect("there is room");
+    world.one(Op::OpenProducer(open)).expect("there is room");
     let one = |seq: u64, acked_seq| {
         let queue = if seq.is_multiple_of(2) { queue() } else { "other".into() };
         let (lengths, messages, attributes) = packed(std::iter::once(Message::default()));
         let session = Publish { producer: 1, epoch: 1, first_seq: seq, acked_seq, ..Publish::default() };
-        Verb::Publish(Publish { queue, lengths, messages, attributes, ..session })
+        Op::Publish(Publish { queue, lengths, messages, attributes, ..session })
     };
     for seq in 1..=20_000 {
         world.one(one(seq, 0)).expect("there is room");
@@ -259,16 +259,16 @@ fn with_receipts(traced: Traced) -> (World, Verb) {
     (world, one(20_001, 20_000))
 }
 
-fn required(count: u32) -> Verb {
+fn required(count: u32) -> Op {
     let held =
         LeaseRange { queue: queue(), first_position: 1, count, first_token: 1, ..LeaseRange::default() };
     let one = Require { condition: Some(Condition::Held(held)) };
-    Verb::Transact(Transact { require: vec![one; TRANSACTION_PARTS_MAX], ..Transact::default() })
+    Op::Transact(Transact { require: vec![one; TRANSACTION_PARTS_MAX], ..Transact::default() })
 }
 
-fn seek(name: &str) -> Verb {
+fn seek(name: &str) -> Op {
     let to = Start { kind: StartKind::Latest.into(), at: 0 };
-    Verb::Seek(Seek { queue: queue(), name: name.into(), to, ..Seek::default() })
+    Op::Seek(Seek { queue: queue(), name: name.into(), to, ..Seek::default() })
 }
 
 struct Worlds {
@@ -279,7 +279,7 @@ struct Worlds {
     latest: World,
     routes: World,
     receipts: World,
-    forgets: Verb,
+    forgets: Op,
 }
 
 impl Worlds {
@@ -303,11 +303,11 @@ impl Worlds {
 
     fn cases(&self) -> Vec<Case<'_>> {
         let name = queue;
-        let purge = || Verb::Purge(Purge { name: name(), ..Purge::default() });
-        let delete = || Verb::DeleteQueue(DeleteQueue { name: name(), ..DeleteQueue::default() });
+        let purge = || Op::Purge(Purge { name: name(), ..Purge::default() });
+        let delete = || Op::DeleteQueue(DeleteQueue { name: name(), ..DeleteQueue::default() });
         let delete_sub =
-            || Verb::DeleteSub(DeleteSub { queue: name(), name: "sub-1".into(), ..DeleteSub::default() });
-        let detach = || Verb::Detach(Detach { consumer: 1, generation: 1, died: false });
+            || Op::DeleteSub(DeleteSub { queue: name(), name: "sub-1".into(), ..DeleteSub::default() });
+        let detach = || Op::Detach(Detach { consumer: 1, generation: 1, died: false });
         let last = world_consumer(&self.subs, SUBSCRIPTIONS_MAX as u64 - 1);
         vec![
             ("seek with consumers", &self.consumers, seek("default"), 18_000),
@@ -359,9 +359,9 @@ impl Worlds {
 /// Applies each case to a copy of its state, and the ticks that follow; calls with its name, whether it is a
 /// tick, and the rows, and the time of each entry.
 fn apply_all(worlds: &Worlds, clock: Clock, mut each: impl FnMut(&str, bool, (u64, u64), Option<Duration>)) {
-    for (name, from, verb, most) in worlds.cases() {
+    for (name, from, op, most) in worlds.cases() {
         let mut world = from.again();
-        let (outcome, time) = world.measured(verb, clock, 0);
+        let (outcome, time) = world.measured(op, clock, 0);
         each(name, false, (world.rows(), most), time);
         if let Err(refusal) = outcome {
             println!("    {refusal}");
@@ -371,7 +371,7 @@ fn apply_all(worlds: &Worlds, clock: Clock, mut each: impl FnMut(&str, bool, (u6
             if !world.is_due() {
                 break;
             }
-            let (outcome, time) = world.measured(Verb::Tick(Tick {}), clock, rows_min);
+            let (outcome, time) = world.measured(Op::Tick(Tick {}), clock, rows_min);
             assert_eq!(outcome, Ok(Reply::Done), "{name}");
             each(name, true, (world.rows(), most), time);
         }
@@ -416,20 +416,15 @@ fn a_purge_is_refused_while_more_is_held_than_can_go_along() {
     catch_up(&mut world);
     world.one(attach(1, "", PURGE_HELD_MAX as u32 + 1)).expect("there is room");
     catch_up(&mut world); // they are handed out by several entries
-    let purge = || Verb::Purge(Purge { name: queue(), ..Purge::default() });
+    let purge = || Op::Purge(Purge { name: queue(), ..Purge::default() });
     let refused = world.one(purge()).expect_err("too much is held");
     assert!(matches!(refused, Refusal::LimitReached { limit: PURGE_HELD_MAX, .. }), "{refused}");
-    let Verb::Settle(mut settle) = settle(&world, 1, Outcome::Ack) else { unreachable!() };
+    let Op::Settle(mut settle) = settle(&world, 1, Outcome::Ack) else { unreachable!() };
     settle.ranges.truncate(1);
     world
-        .one(Verb::Credit(quorate_machine::command::Credit {
-            consumer: 1,
-            generation: 1,
-            credit: 0,
-            away: 0,
-        }))
+        .one(Op::Credit(quorate_machine::command::Credit { consumer: 1, generation: 1, credit: 0, away: 0 }))
         .expect("it is attached");
-    world.one(Verb::Settle(settle)).expect("it holds it");
+    world.one(Op::Settle(settle)).expect("it holds it");
     let (outcome, _) = world.measured(purge(), untimed, 0);
     assert_eq!(outcome, Ok(Reply::Done));
     println!("a purge with as many as go along: {} rows", world.rows());
@@ -453,7 +448,7 @@ fn behind(names: [&str; 3]) -> World {
             start,
             ..CreateSub::default()
         };
-        world.one(Verb::CreateSub(create)).expect("the name is free");
+        world.one(Op::CreateSub(create)).expect("the name is free");
     }
     world
 }
@@ -462,7 +457,7 @@ fn behind(names: [&str; 3]) -> World {
 #[test]
 fn a_deleted_queue_leaves_no_subscription_that_is_behind() {
     let mut world = behind(["first", "second", "third"]);
-    world.one(Verb::DeleteQueue(DeleteQueue { name: queue(), ..DeleteQueue::default() })).expect("it exists");
+    world.one(Op::DeleteQueue(DeleteQueue { name: queue(), ..DeleteQueue::default() })).expect("it exists");
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
 
@@ -476,7 +471,7 @@ fn subscriptions_that_are_behind_take_turns() {
     for _round in 0..3 {
         let before = unseen(&world);
         for _ in names {
-            world.one(Verb::Tick(Tick {})).expect("a tick is carried out");
+            world.one(Op::Tick(Tick {})).expect("a tick is carried out");
         }
         let after = unseen(&world);
         assert!(before.iter().zip(&after).all(|(before, after)| after < before), "{before:?} to {after:?}");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_machine::command::{Batch, Command, Tick, Verb};
+use quorate_machine::command::{Batch, Command, Op, Tick};
 use quorate_machine::{ApplyError, MemoryStore, apply, check};
 
 fn inputs(target: &str) -> Vec<Vec<u8>> {
@@ -47,7 +47,7 @@ fn rows_that_lie_end_in_an_error() {
             rows.push(row);
         }
         let mut store: MemoryStore = rows.into_iter().filter(|(key, _)| !key.is_empty()).collect();
-        let tick = Batch::new(9, vec![Command::from(Verb::Tick(Tick {}))]);
+        let tick = Batch::new(9, vec![Command::from(Op::Tick(Tick {}))]);
         drop(apply(&mut store, &tick.encode()));
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::common::{Got, LEASE_MS, World, attach, range};
 use prost::Message as _;
-use quorate_machine::command::{Away, Credit, Detach, Order, Outcome, Publish, Settings, SettleRange, Verb};
+use quorate_machine::command::{Away, Credit, Detach, Op, Order, Outcome, Publish, Settings, SettleRange};
 use quorate_machine::limits::DEATHS_DEFAULT;
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State};
@@ -26,7 +26,7 @@ fn world(order: Order, per_key_inflight: u32) -> World {
         |at: u64| Message { key: format!("k{}", at % 10).into(), ..Message::default() }.encode_to_vec();
     let (lengths, messages) = Publish::pack(&(1..=MESSAGES).map(keyed).collect::<Vec<_>>());
     let publish = crate::common::publish("jobs", (0, 0), 0, &[]);
-    world.one(Verb::Publish(Publish { lengths, messages, ..publish })).expect("there is room");
+    world.one(Op::Publish(Publish { lengths, messages, ..publish })).expect("there is room");
     world
 }
 
@@ -76,11 +76,11 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
                 let longer = held.into_iter().map(|range| SettleRange { delay_ms: 3 * LEASE_MS, ..range });
                 assert_eq!(world.settle(other, longer.collect()), vec![]);
                 world
-                    .one(Verb::Credit(Credit { consumer, generation, credit: 0, away: Away::Lost.into() }))
+                    .one(Op::Credit(Credit { consumer, generation, credit: 0, away: Away::Lost.into() }))
                     .expect("known");
                 world.after(LEASE_MS).tick();
             }
-            world.one(Verb::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+            world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
             workers[at] = attached(world, 10 + deaths as u8, credit);
         }
     }
@@ -115,13 +115,13 @@ fn who_lives_clears_a_message() {
     for name in 1..=DEATHS_DEFAULT - 1 {
         let worker = attached(&mut world, name as u8, 1);
         let (consumer, generation) = (worker.consumer, worker.generation);
-        world.one(Verb::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+        world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
     }
     let worker = attached(&mut world, 20, 5);
     let got = world.got();
     assert_eq!(crate::common::positions(&got), [1], "it goes out alone");
     world.settle_one(got[0], Outcome::Retry);
     let (consumer, generation) = (worker.consumer, worker.generation);
-    world.one(Verb::Detach(Detach { consumer, generation, died: true })).expect("it is known");
+    world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is known");
     assert_eq!(world.stat().parked, 0, "a failure is no death");
 }

@@ -1,7 +1,7 @@
 //! P5: a publish enters once, however often it is sent, and gets its positions back.
 
 use crate::common::{World, publish};
-use quorate_machine::command::{CloseProducer, Order, Publish, Verb};
+use quorate_machine::command::{CloseProducer, Op, Order, Publish};
 use quorate_machine::limits::{PRODUCER_UNACKED_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
 
@@ -21,7 +21,7 @@ fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
 }
 
 fn send(world: &mut World, session: (u64, u64), first_seq: u64, bodies: &[&str]) -> Outcome {
-    world.one(Verb::Publish(publish("jobs", session, first_seq, bodies)))
+    world.one(Op::Publish(publish("jobs", session, first_seq, bodies)))
 }
 
 fn world() -> (World, (u64, u64)) {
@@ -56,12 +56,12 @@ fn receipts_are_kept_until_they_are_acknowledged() {
     let (mut world, session) = world();
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 0));
     let acks = Publish { acked_seq: 1, ..publish("jobs", session, 3, &["c"]) };
-    assert_eq!(world.one(Verb::Publish(acks)), published(&[(3, 1)], 0));
+    assert_eq!(world.one(Op::Publish(acks)), published(&[(3, 1)], 0));
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
     assert_eq!(send(&mut world, session, 2, &["b"]), published(&[(2, 1)], 1));
     let ahead = Publish { acked_seq: 4, ..publish("jobs", session, 4, &["d"]) };
-    let refused = world.one(Verb::Publish(ahead));
+    let refused = world.one(Op::Publish(ahead));
     assert!(matches!(refused, Err(Refusal::Invalid { field: "acked_seq", .. })), "{refused:?}");
 }
 
@@ -100,11 +100,11 @@ fn a_repeat_aimed_at_another_queue_is_not_taken_for_the_original() {
     let (mut world, session) = world();
     world.create("other", Order::None).expect("the name is free");
     assert_eq!(send(&mut world, session, 1, &["a"]), published(&[(1, 1)], 0));
-    let astray = world.one(Verb::Publish(publish("other", session, 1, &["a"])));
+    let astray = world.one(Op::Publish(publish("other", session, 1, &["a"])));
     assert!(matches!(astray, Err(Refusal::Invalid { field: "queue", .. })), "{astray:?}");
-    let next = world.one(Verb::Publish(publish("other", session, 2, &["b"])));
+    let next = world.one(Op::Publish(publish("other", session, 2, &["b"])));
     assert_eq!(next, published(&[(1, 1)], 0), "one session may publish to many queues");
-    let nowhere = world.one(Verb::Publish(publish("nowhere", session, 9, &["x"])));
+    let nowhere = world.one(Op::Publish(publish("nowhere", session, 9, &["x"])));
     assert_eq!(nowhere, Err(Refusal::UnknownQueue("nowhere".into())));
 }
 
@@ -130,7 +130,7 @@ fn a_closed_session_leaves_nothing() {
         alone.store.len()
     };
     assert_eq!(send(&mut world, (producer, epoch), 1, &["a"]), published(&[(1, 1)], 0));
-    let close = |epoch| Verb::CloseProducer(CloseProducer { producer, epoch });
+    let close = |epoch| Op::CloseProducer(CloseProducer { producer, epoch });
     assert_eq!(world.one(close(9)), Err(Refusal::ProducerFenced { given: 9, current: 1 }));
     assert_eq!(world.one(close(epoch)), Ok(Reply::Done));
     assert_eq!(world.one(close(epoch)), Err(Refusal::UnknownProducer));
@@ -152,5 +152,5 @@ fn receipts_are_bounded() {
     let full = send(&mut world, session, seq, &["one more"]);
     assert!(matches!(full, Err(Refusal::LimitReached { limit: PRODUCER_UNACKED_MAX, .. })), "{full:?}");
     let acks = Publish { acked_seq: 1, ..publish("jobs", session, seq, &["one more"]) };
-    assert_eq!(world.one(Verb::Publish(acks)), published(&[(seq, 1)], 0));
+    assert_eq!(world.one(Op::Publish(acks)), published(&[(seq, 1)], 0));
 }

@@ -3,8 +3,7 @@
 
 use crate::common::{World, positions};
 use quorate_machine::command::{
-    BeginEpoch, Order, Outcome as To, Put, QueueSettings, Retain, Start, StartKind, Transact, UpdateQueue,
-    Verb,
+    BeginEpoch, Op, Order, Outcome as To, Put, QueueSettings, Retain, Start, StartKind, Transact, UpdateQueue,
 };
 use quorate_machine::read;
 use quorate_machine::reply::Reply;
@@ -12,13 +11,13 @@ use quorate_machine::reply::Reply;
 const FROM: u64 = 1_000;
 
 fn lose(world: &mut World) {
-    world.one(Verb::BeginEpoch(BeginEpoch { numbers_from: FROM })).expect("it is always possible");
+    world.one(Op::BeginEpoch(BeginEpoch { numbers_from: FROM })).expect("it is always possible");
 }
 
 /// Writes a key. Returns its version.
 fn put(world: &mut World) -> u64 {
     let put = vec![Put { key: "k".into(), value: "v".into(), ..Put::default() }];
-    match world.one(Verb::Transact(Transact { put, ..Transact::default() })) {
+    match world.one(Op::Transact(Transact { put, ..Transact::default() })) {
         Ok(Reply::Transacted(done)) => done.versions[0],
         other => panic!("it is carried out, not {other:?}"),
     }
@@ -71,7 +70,7 @@ fn what_was_left_out_counts_for_no_bound() {
     let retain = Retain { count: 3, until_done: true, ..Retain::default() };
     let queue = QueueSettings { retain, max_length: 5, ..QueueSettings::default() };
     world
-        .one(Verb::UpdateQueue(UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() }))
+        .one(Op::UpdateQueue(UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() }))
         .expect("it is there");
     world.publish(&["a"]);
     lose(&mut world);
@@ -90,7 +89,7 @@ fn numbers_go_on_by_the_clock_and_above_all_that_there_are_if_that_is_wrong() {
     let wall_ms = 2_000_000_000_000;
     let numbers_from = next(&world, wall_ms);
     assert_eq!(numbers_from, wall_ms * 1000);
-    world.one(Verb::BeginEpoch(BeginEpoch { numbers_from })).expect("it is possible");
+    world.one(Op::BeginEpoch(BeginEpoch { numbers_from })).expect("it is possible");
     world.publish(&["a"]);
     assert_eq!(next(&world, wall_ms + 5), numbers_from + 5000, "as from any other state at that time");
     assert!(next(&world, wall_ms - 5) > numbers_from + 100_000_000_000);

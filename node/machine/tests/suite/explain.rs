@@ -1,6 +1,6 @@
 //! Why nothing, or not more, is handed out: each obstacle by its name.
 
-use quorate_machine::command::{Away, Credit, Detach, OnExhausted, Order, Outcome, Pause, Settings, Verb};
+use quorate_machine::command::{Away, Credit, Detach, OnExhausted, Op, Order, Outcome, Pause, Settings};
 use quorate_machine::read::{self, Obstacle};
 use quorate_machine::reply::Attached;
 
@@ -28,9 +28,9 @@ fn world(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> World {
 
 /// A consumer with a name for people.
 fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
-    let Verb::Attach(command) = attach("jobs", nth, credit) else { unreachable!("it attaches") };
+    let Op::Attach(command) = attach("jobs", nth, credit) else { unreachable!("it attaches") };
     let name = format!("worker-{nth}");
-    match world.one(Verb::Attach(quorate_machine::command::Attach { name, ..command })) {
+    match world.one(Op::Attach(quorate_machine::command::Attach { name, ..command })) {
         Ok(quorate_machine::reply::Reply::Attached(attached)) => attached,
         other => panic!("{other:?}"),
     }
@@ -47,7 +47,7 @@ fn since_when_nobody_is_there_and_since_when_it_is_paused() {
     let left_ms = world.clock_ms;
     let pause = Pause { queue: "jobs".into(), name: "default".into(), paused: true, ..Pause::default() };
     for _ in 0..2 {
-        world.after(9).one(Verb::Pause(pause.clone())).expect("it is there");
+        world.after(9).one(Op::Pause(pause.clone())).expect("it is there");
     }
     let paused = Obstacle::Paused { since_ms: left_ms + 9 };
     assert_eq!(explained(&world), [paused, Obstacle::NoConsumer { since_ms: left_ms }]);
@@ -78,9 +78,9 @@ fn who_gets_everything_in_order_total_is_named() {
     assert_eq!(explained(&world)[0], Obstacle::Active { consumer: consumer(), messages: 2 });
     let (consumer_id, generation) = (one.consumer, one.generation);
     let away = Credit { consumer: consumer_id, generation, credit: 0, away: Away::Lost.into() };
-    world.one(Verb::Credit(away)).expect("it is there");
+    world.one(Op::Credit(away)).expect("it is there");
     assert_eq!(explained(&world)[0], Obstacle::Away { consumer: consumer(), messages: 2 });
-    world.one(Verb::Detach(Detach { consumer: consumer_id, generation, died: true })).expect("it is there");
+    world.one(Op::Detach(Detach { consumer: consumer_id, generation, died: true })).expect("it is there");
     let active = Obstacle::Active { consumer: "worker-2".into(), messages: 2 };
     assert_eq!(explained(&world)[0], active);
 }
@@ -92,12 +92,12 @@ fn what_goes_out_alone_is_told() {
     world.publish(&["deadly"]);
     for nth in 1..=2 {
         let Attached { consumer, generation, .. } = world.attach(nth, 1);
-        world.one(Verb::Detach(Detach { consumer, generation, died: true })).expect("it is there");
+        world.one(Op::Detach(Detach { consumer, generation, died: true })).expect("it is there");
     }
     world.publish(&["b", "c", "d"]);
     // It comes to hold something while the message is not ready.
     let pause = |paused| Pause { queue: "jobs".into(), name: "default".into(), paused, ..Pause::default() };
-    world.one(Verb::Pause(pause(true))).expect("it is there");
+    world.one(Op::Pause(pause(true))).expect("it is there");
     let one = named(&mut world, 3, 5);
     assert!(one.leases.is_empty());
     assert!(!explained(&world).contains(&Obstacle::NoCredit { consumers: 1 }));
@@ -106,7 +106,7 @@ fn what_goes_out_alone_is_told() {
         "{:?}",
         explained(&world)
     );
-    world.one(Verb::Pause(pause(false))).expect("it is there");
+    world.one(Op::Pause(pause(false))).expect("it is there");
     assert_eq!(crate::common::positions(&world.got()), [1], "it goes out alone");
     assert_eq!(explained(&world)[0], Obstacle::NoCredit { consumers: 1 }, "it takes nothing else meanwhile");
 }

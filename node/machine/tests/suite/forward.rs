@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    CreateQueue, Forward, OnFull, Outcome, Publish, PublishTo, QueueSettings, Settings, Settle, SettleLease,
-    SettleRange, Transact, UpdateQueue, UpdateSub, Verb,
+    CreateQueue, Forward, OnFull, Op, Outcome, Publish, PublishTo, QueueSettings, Settings, Settle,
+    SettleLease, SettleRange, Transact, UpdateQueue, UpdateSub,
 };
 use quorate_machine::limits::{ENTRY_ROWS, FORWARDS_WAITING_MAX};
 use quorate_machine::message::{Message, attributes};
@@ -24,7 +24,7 @@ fn to(queue: &str) -> Forward {
 fn create(world: &mut World, name: &str, forward: Forward, queue: QueueSettings) {
     let settings = Settings { lease_ms: LEASE_MS, max_attempts: 1, ..Settings::default() };
     let create = CreateQueue { name: name.into(), settings, queue, forward, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(create)).expect("the name is free, and so are the queues that it names");
+    world.one(Op::CreateQueue(create)).expect("the name is free, and so are the queues that it names");
 }
 
 /// `jobs` forwards everything to `dead`.
@@ -60,7 +60,7 @@ fn counts(world: &World, queue: &str) -> (u64, u64) {
 fn park(world: &mut World, got: Got, reason: &str) {
     let ranges = vec![SettleRange { reason: 1, ..range(got, 1, Outcome::Park) }];
     let reasons = vec![reason.to_owned()];
-    world.one(Verb::Settle(Settle { consumer: got.consumer, ranges, reasons })).expect("it is held");
+    world.one(Op::Settle(Settle { consumer: got.consumer, ranges, reasons })).expect("it is held");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn each_event_is_forwarded_in_its_entry_and_the_copy_says_what_happened() {
         queue: QueueSettings { ttl_ms: 50, ..QueueSettings::default() },
         ..Default::default()
     };
-    world.one(Verb::UpdateQueue(update)).expect("lawful");
+    world.one(Op::UpdateQueue(update)).expect("lawful");
     world.publish(&["f"]);
     world.after(60).tick();
     let dead = held(&world, "dead");
@@ -123,7 +123,7 @@ fn a_copy_is_due_at_once_and_keeps_what_the_message_is_about() {
     let (lengths, messages) = Publish::pack(&[message.encode_to_vec()]);
     let queue = "jobs".into();
     world
-        .one(Verb::Publish(Publish {
+        .one(Op::Publish(Publish {
             queue,
             lengths,
             messages,
@@ -168,13 +168,13 @@ fn a_message_does_not_go_round() {
     create(&mut world, "a", Forward::default(), expires);
     create(&mut world, "b", to("a"), expires);
     let itself = CreateQueue { name: "c".into(), forward: to("c"), ..CreateQueue::default() };
-    let refused = world.one(Verb::CreateQueue(itself));
+    let refused = world.one(Op::CreateQueue(itself));
     assert!(matches!(refused, Err(Refusal::Invalid { field: "forward", .. })), "{refused:?}");
     let nowhere = CreateQueue { name: "c".into(), forward: to("nowhere"), ..CreateQueue::default() };
-    assert_eq!(world.one(Verb::CreateQueue(nowhere)), Err(Refusal::UnknownQueue("nowhere".into())));
+    assert_eq!(world.one(Op::CreateQueue(nowhere)), Err(Refusal::UnknownQueue("nowhere".into())));
     let back = UpdateSub { queue: "a".into(), forward: to("b"), ..Default::default() };
-    world.one(Verb::UpdateSub(back)).expect("lawful");
-    world.one(Verb::Publish(publish("a", (0, 0), 0, &["x"]))).expect("there is room");
+    world.one(Op::UpdateSub(back)).expect("lawful");
+    world.one(Op::Publish(publish("a", (0, 0), 0, &["x"]))).expect("there is room");
     for _ in 0..5 {
         world.after(60).tick();
     }
@@ -197,7 +197,7 @@ fn a_refused_transaction_forwards_nothing() {
     let transact = |bodies: &[&str]| {
         let Publish { lengths, messages, .. } = publish("full", (0, 0), 0, bodies);
         let publish = vec![PublishTo { queue: "full".into(), lengths, messages, ..PublishTo::default() }];
-        Verb::Transact(Transact { settle: vec![lease.clone()], publish, ..Transact::default() })
+        Op::Transact(Transact { settle: vec![lease.clone()], publish, ..Transact::default() })
     };
     world.one(transact(&["b", "c"])).expect_err("it does not fit");
     assert_eq!((held(&world, "dead").len(), counts(&world, "jobs")), (0, (0, 0)));

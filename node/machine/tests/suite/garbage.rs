@@ -3,7 +3,7 @@
 
 use crate::common::{LEASE_MS, World, attach, positions, range};
 use bytes::Bytes;
-use quorate_machine::command::{Order, Outcome, Settle, Verb};
+use quorate_machine::command::{Op, Order, Outcome, Settle};
 use quorate_machine::effect::Effect;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
@@ -26,7 +26,7 @@ fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
         ranges: vec![range(got[1], 1, Outcome::Ack)],
         ..Settle::default()
     };
-    assert_eq!(world.one(Verb::Settle(late)), Err(Refusal::UnknownConsumer));
+    assert_eq!(world.one(Op::Settle(late)), Err(Refusal::UnknownConsumer));
     assert_eq!(world.delete("jobs"), Err(Refusal::UnknownQueue("jobs".into())));
 
     world.create("jobs", Order::Total).expect("the name is free");
@@ -123,7 +123,7 @@ fn deadlines_are_carried_out_in_bounded_steps() {
 fn bodies_are_slices_of_the_entry() {
     use quorate_machine::command::{Batch, Command};
     let mut world = World::with_queue(Order::None);
-    let publish = Verb::Publish(crate::common::publish("jobs", (0, 0), 0, &["some body", "another"]));
+    let publish = Op::Publish(crate::common::publish("jobs", (0, 0), 0, &["some body", "another"]));
     let entry: Bytes = Batch::new(world.clock_ms, vec![Command::from(publish)]).encode();
     quorate_machine::apply(&mut world.store, &entry).expect("memory works");
     let within = entry.as_ptr_range();

@@ -9,12 +9,12 @@ use crate::common::{Got, attach, holder, publish, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Act, Action, ApiToken, Batch, BeginEpoch, By, Caller, Cancel, CloseProducer, Command, Condition,
+    Act, Action, Actor, ApiToken, Batch, BeginEpoch, Caller, Cancel, CloseProducer, Command, Condition,
     CreateQueue, CreateSub, Credit, DeleteQueue, DeleteSub, Detach, Filter, GiveNodeIds, Grant, LeaseRange,
-    Note, OnExhausted, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge, Put,
-    PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, Require, RequireLengthBelow, RequireTail,
-    RequireVersion, Reschedule, Resource, Retain, Seek, Selector, Settings, Settle, SettleLease, Start,
-    StartKind, TakeParked, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User, Verb,
+    OnExhausted, Op, OpenProducer, Order, Outcome, Pause, Permission, Publish, PublishTo, Purge, Put,
+    PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, RecordAudit, Require, RequireLengthBelow,
+    RequireTail, RequireVersion, Reschedule, Resource, Retain, Seek, Selector, Settings, Settle, SettleLease,
+    Start, StartKind, TakeParked, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message, attributes};
 use quorate_machine::reply::Reply;
@@ -35,31 +35,31 @@ fn unhex(text: &str) -> Bytes {
 #[test]
 fn the_entries_have_every_verb() {
     let batches = entries().into_iter().map(|entry| Batch::decode(entry).expect("an entry"));
-    let verbs = batches.flat_map(|batch| batch.commands).filter_map(|command| command.verb);
-    crate::common::verbs::assert_every(
+    let verbs = batches.flat_map(|batch| batch.commands).filter_map(|command| command.op);
+    crate::common::op_names::assert_every(
         verbs,
         "add one to the entries here, and write the golden files with QUORATE_GOLDEN=write",
     );
 }
 
-fn create(name: &str, order: Order) -> Verb {
+fn create(name: &str, order: Order) -> Op {
     let order = order.into();
     let settings =
         Settings { order, lease_ms: 1000, backoff_first_ms: 0, backoff_last_ms: 0, ..Settings::default() };
     let (namespace, name) = ("default".into(), name.into());
-    Verb::CreateQueue(CreateQueue { namespace, name, settings, ..CreateQueue::default() })
+    Op::CreateQueue(CreateQueue { namespace, name, settings, ..CreateQueue::default() })
 }
 
-fn open(session: &str) -> Verb {
+fn open(session: &str) -> Op {
     let (namespace, session) = ("default".into(), session.into());
-    Verb::OpenProducer(OpenProducer { namespace, session, ttl_ms: 60_000, holder: holder(5), resume: 0 })
+    Op::OpenProducer(OpenProducer { namespace, session, ttl_ms: 60_000, holder: holder(5), resume: 0 })
 }
 
 /// Entries that leave a row in every table.
 fn entries() -> Vec<Bytes> {
     let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
     let at = |position| Got { position, token: position, ..got };
-    let settle = Verb::Settle(Settle {
+    let settle = Op::Settle(Settle {
         consumer: 1,
         ranges: vec![
             range(at(1), 2, Outcome::Ack),
@@ -80,23 +80,23 @@ fn entries() -> Vec<Bytes> {
             1_001,
             vec![
                 open("billing"),
-                Verb::Publish(publish("jobs", (1, 1), 1, &["a", "bb", "ccc", "d", "e"])),
-                Verb::Publish(publish("gone", (0, 0), 0, &["z"])),
+                Op::Publish(publish("jobs", (1, 1), 1, &["a", "bb", "ccc", "d", "e"])),
+                Op::Publish(publish("gone", (0, 0), 0, &["z"])),
                 open("closed"),
             ],
         ),
         (1_002, vec![attach("jobs", 1, 5), attach("strict", 2, 9), attach("jobs", 3, 0)]),
-        (1_003, vec![Verb::Credit(Credit { consumer: 1, generation: 1, credit: 1, away: 0 }), settle]),
-        (1_004, vec![Verb::Publish(Publish { acked_seq: 2, ..publish("strict", (1, 1), 6, &["f", "g"]) })]),
+        (1_003, vec![Op::Credit(Credit { consumer: 1, generation: 1, credit: 1, away: 0 }), settle]),
+        (1_004, vec![Op::Publish(Publish { acked_seq: 2, ..publish("strict", (1, 1), 6, &["f", "g"]) })]),
         (
             1_005,
             vec![
-                Verb::Detach(Detach { consumer: 3, generation: 1, died: false }),
-                Verb::Tick(Tick {}),
-                Verb::CloseProducer(CloseProducer { producer: 2, epoch: 1 }),
+                Op::Detach(Detach { consumer: 3, generation: 1, died: false }),
+                Op::Tick(Tick {}),
+                Op::CloseProducer(CloseProducer { producer: 2, epoch: 1 }),
             ],
         ),
-        (1_006, vec![Verb::DeleteQueue(delete), Verb::GiveNodeIds(GiveNodeIds { above: 3, count: 1 })]),
+        (1_006, vec![Op::DeleteQueue(delete), Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 })]),
         (1_007, model_published()),
         (1_008, model_settled()),
         (1_009, model_changed()),
@@ -105,30 +105,30 @@ fn entries() -> Vec<Bytes> {
         (1_012, [vec![user()], namespaces()].concat()),
         (
             1_013,
-            [model_retained_later(), vec![Verb::RaiseVersion(RaiseVersion { to: FORMAT_VERSION })]].concat(),
+            [model_retained_later(), vec![Op::RaiseVersion(RaiseVersion { to: FORMAT_VERSION })]].concat(),
         ),
     ];
-    let encode = |(time_ms, verbs): (u64, Vec<Verb>)| {
+    let encode = |(time_ms, verbs): (u64, Vec<Op>)| {
         Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode()
     };
     let mut entries = batches.map(encode).to_vec();
     let caller = Some(Caller { user: 1, revision: 1 });
     let asked = Command {
         caller,
-        ..Command::from(Verb::Credit(Credit { consumer: 1, generation: 1, credit: 2, away: 0 }))
+        ..Command::from(Op::Credit(Credit { consumer: 1, generation: 1, credit: 2, away: 0 }))
     };
-    let by = Some(By { user: "ada".into(), token: "ci".into() });
-    let note = Note { act: Act::RemoveMember.into(), subject: "n9".into(), done: true };
-    let noted = Command { by, ..Command::from(Verb::Note(note)) };
+    let by = Some(Actor { user: "ada".into(), token: "ci".into() });
+    let note = RecordAudit { act: Act::RemoveMember.into(), subject: "n9".into(), done: true };
+    let noted = Command { by, ..Command::from(Op::RecordAudit(note)) };
     entries.push(Batch::new(1_014, vec![asked, noted]).encode());
-    let begun = Verb::BeginEpoch(BeginEpoch { numbers_from: 1_000 });
-    let after = Verb::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
+    let begun = Op::BeginEpoch(BeginEpoch { numbers_from: 1_000 });
+    let after = Op::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
     entries.push(Batch::new(1_015, vec![begun.into(), after.into()]).encode());
     entries
 }
 
 /// A user with everything that there can be of one.
-fn user() -> Verb {
+fn user() -> Op {
     let token = ApiToken { name: "ci".into(), hash: vec![7; 32].into(), expires_ms: 9_000 };
     let grant = |namespace: &str, resource: Resource, pattern: &str, permission: Permission| Grant {
         namespace: namespace.into(),
@@ -142,11 +142,11 @@ fn user() -> Verb {
         grant("default", Resource::Key, "k*", Permission::Peek),
     ];
     let user = Some(User { password: "$argon2id$".into(), tokens: vec![token], grants });
-    Verb::PutUser(PutUser { name: "ada".into(), revision: 0, user })
+    Op::PutUser(PutUser { name: "ada".into(), revision: 0, user })
 }
 
 /// A namespace that stays, and one that was deleted and had something.
-fn namespaces() -> Vec<Verb> {
+fn namespaces() -> Vec<Op> {
     let quotas = Quotas {
         queues: 1,
         subscriptions: 2,
@@ -155,26 +155,25 @@ fn namespaces() -> Vec<Verb> {
         messages_per_second: 5,
         connections: 6,
     };
-    let put = |name: &str, revision, quotas| {
-        Verb::PutNamespace(PutNamespace { name: name.into(), revision, quotas })
-    };
+    let put =
+        |name: &str, revision, quotas| Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas });
     let (namespace, name) = ("bank".to_owned(), "jobs".to_owned());
     vec![
         put("shop", 0, Some(quotas)),
         put("bank", 0, Some(Quotas::default())),
-        Verb::CreateQueue(CreateQueue {
+        Op::CreateQueue(CreateQueue {
             namespace: namespace.clone(),
             name: name.clone(),
             ..CreateQueue::default()
         }),
-        Verb::Publish(Publish { namespace: namespace.clone(), ..publish("jobs", (0, 0), 0, &["n"]) }),
-        Verb::DeleteQueue(DeleteQueue { namespace, name }),
+        Op::Publish(Publish { namespace: namespace.clone(), ..publish("jobs", (0, 0), 0, &["n"]) }),
+        Op::DeleteQueue(DeleteQueue { namespace, name }),
         put("bank", 1, None),
     ]
 }
 
 /// A queue whose subscriptions order by key, and one with priorities.
-fn model_first() -> Vec<Verb> {
+fn model_first() -> Vec<Op> {
     let keyed = Settings {
         order: Order::Key.into(),
         max_attempts: 1,
@@ -186,10 +185,10 @@ fn model_first() -> Vec<Verb> {
     let header = Header { name: "tier".into(), value: "gold".into() };
     let filter = Filter { subject: "a.>".into(), headers: vec![header] };
     let create = |name: &str, settings, queue| {
-        Verb::CreateQueue(CreateQueue { name: name.into(), settings, queue, ..CreateQueue::default() })
+        Op::CreateQueue(CreateQueue { name: name.into(), settings, queue, ..CreateQueue::default() })
     };
     let sub = |name: &str, settings, filter, kind: StartKind| {
-        Verb::CreateSub(CreateSub {
+        Op::CreateSub(CreateSub {
             queue: "keyed".into(),
             name: name.into(),
             settings,
@@ -221,7 +220,7 @@ fn model_first() -> Vec<Verb> {
 }
 
 /// Messages with everything that a message may have.
-fn model_published() -> Vec<Verb> {
+fn model_published() -> Vec<Op> {
     let plain = Message { body: Bytes::from_static(b"x"), ..Message::default() };
     let of_key = |key: &'static str| Message { key: Bytes::from_static(key.as_bytes()), ..plain.clone() };
     let header = Header { name: "tier".into(), value: "gold".into() };
@@ -244,49 +243,49 @@ fn model_published() -> Vec<Verb> {
 }
 
 /// One key parked, one with a holder that may get more, a message parked alone.
-fn model_settled() -> Vec<Verb> {
+fn model_settled() -> Vec<Op> {
     let at = |position, token| Got { consumer: 4, position, token, attempt: 1 };
     let mut exhausted = range(at(1, 1), 1, Outcome::Retry);
     exhausted.reason = 1;
     let ranges = vec![exhausted, range(at(9, 4), 1, Outcome::Park)];
     let reasons = vec!["no luck".into()];
     vec![
-        Verb::Settle(Settle { consumer: 4, ranges, reasons }),
-        Verb::Credit(Credit { consumer: 4, generation: 1, credit: 2, away: 0 }),
+        Op::Settle(Settle { consumer: 4, ranges, reasons }),
+        Op::Credit(Credit { consumer: 4, generation: 1, credit: 2, away: 0 }),
     ]
 }
 
 /// The other verbs.
-fn model_changed() -> Vec<Verb> {
+fn model_changed() -> Vec<Op> {
     let names = |name: &str| ("keyed".to_owned(), name.to_owned());
     let (queue, name) = names("some");
     let to = Start { kind: StartKind::Position.into(), at: 2 };
     let selector = Selector { from_position: 2, ..Selector::default() };
     vec![
-        Verb::Reschedule(Reschedule {
+        Op::Reschedule(Reschedule {
             queue: queue.clone(),
             position: 7,
             deliver_at_ms: 8_000,
             ..Reschedule::default()
         }),
-        Verb::Pause(Pause { queue: queue.clone(), name: name.clone(), paused: true, ..Pause::default() }),
-        Verb::Seek(Seek { queue: queue.clone(), name: name.clone(), to, ..Seek::default() }),
-        Verb::UpdateSub(UpdateSub {
+        Op::Pause(Pause { queue: queue.clone(), name: name.clone(), paused: true, ..Pause::default() }),
+        Op::Seek(Seek { queue: queue.clone(), name: name.clone(), to, ..Seek::default() }),
+        Op::UpdateSub(UpdateSub {
             queue: queue.clone(),
             name,
             filter: Some(Filter { subject: "a.*".into(), headers: Vec::new() }),
             revision: 1,
             ..UpdateSub::default()
         }),
-        Verb::DeleteSub(DeleteSub { queue: queue.clone(), name: "spare".into(), ..DeleteSub::default() }),
-        Verb::UpdateQueue(UpdateQueue {
+        Op::DeleteSub(DeleteSub { queue: queue.clone(), name: "spare".into(), ..DeleteSub::default() }),
+        Op::UpdateQueue(UpdateQueue {
             name: "urgent".into(),
             queue: QueueSettings { ttl_ms: 9, priorities: true, ..QueueSettings::default() },
             revision: 1,
             ..UpdateQueue::default()
         }),
-        Verb::Purge(Purge { name: "urgent".into(), ..Purge::default() }),
-        Verb::Unpark(Unpark {
+        Op::Purge(Purge { name: "urgent".into(), ..Purge::default() }),
+        Op::Unpark(Unpark {
             queue,
             action: Action::Redrive.into(),
             selector,
@@ -297,12 +296,12 @@ fn model_changed() -> Vec<Verb> {
 }
 
 /// A transaction that takes out what it has parked, and would cancel a delayed message.
-fn taken() -> Verb {
+fn taken() -> Op {
     let (queue, subscription) = (|| "strict".to_owned(), "default".to_owned());
     let parked = range(Got { consumer: 2, position: 2, token: 2, attempt: 1 }, 1, Outcome::Park);
     let cancel = Cancel { queue: queue(), position: 2, if_delayed: true, ..Cancel::default() };
     let take_parked = TakeParked { queue: queue(), subscription: subscription.clone(), position: 2 };
-    Verb::Transact(Transact {
+    Op::Transact(Transact {
         settle: vec![SettleLease { queue: queue(), subscription, range: parked }],
         cancel: vec![cancel],
         take_parked: vec![take_parked],
@@ -311,7 +310,7 @@ fn taken() -> Verb {
 }
 
 /// A transaction with everything else that there can be in one.
-fn transacted() -> Verb {
+fn transacted() -> Op {
     let requires = |condition| Require { condition: Some(condition) };
     let (queue, subscription) = ("strict".to_owned(), "default".to_owned());
     let held = LeaseRange {
@@ -325,7 +324,7 @@ fn transacted() -> Verb {
     let acked = range(Got { consumer: 2, position: 1, token: 1, attempt: 1 }, 1, Outcome::Ack);
     let Publish { lengths, messages, .. } = publish("jobs", (1, 1), 1, &["h"]);
     let put = |key: &str, value: &'static str| Put { key: key.into(), value: value.into(), ..Put::default() };
-    Verb::Transact(Transact {
+    Op::Transact(Transact {
         producer: 1,
         epoch: 1,
         seq: 5,
@@ -350,37 +349,37 @@ fn transacted() -> Verb {
 
 /// A queue that retains the latest message of each key, for a time, and no more than so many and so much
 /// after it.
-fn model_retained() -> Vec<Verb> {
+fn model_retained() -> Vec<Op> {
     let subject = Message { subject: "a.b".into(), key: "r".into(), ..Message::default() };
     let (lengths, messages) = Publish::pack(&[subject.encode_to_vec()]);
     let attributes = attributes(&subject);
     let routed = PublishTo { lengths, messages, attributes, ..PublishTo::default() };
     let retain = Retain { until_done: true, for_ms: 60_000, bytes: 4_000, count: 2, latest_per_key: true };
     vec![
-        Verb::CreateQueue(CreateQueue {
+        Op::CreateQueue(CreateQueue {
             name: "prices".into(),
             queue: QueueSettings { retain, ..QueueSettings::default() },
             routes: vec!["a.*".into(), "a.>".into(), "*.c".into()],
             ..CreateQueue::default()
         }),
-        Verb::Transact(Transact { publish: vec![routed], ..Transact::default() }),
+        Op::Transact(Transact { publish: vec![routed], ..Transact::default() }),
         publish_keys("prices", &["a", "b", "a"]),
     ]
 }
 
 /// What came later supersedes, and is beyond a bound that is new.
-fn model_retained_later() -> Vec<Verb> {
+fn model_retained_later() -> Vec<Op> {
     let retain = Retain { count: 3, latest_per_key: true, ..Retain::default() };
     vec![
         publish_keys("prices", &["c", "a"]),
-        Verb::UpdateQueue(UpdateQueue {
+        Op::UpdateQueue(UpdateQueue {
             name: "prices".into(),
             queue: QueueSettings { retain, ..QueueSettings::default() },
             routes: vec!["a.>".into(), "*.c".into()],
             ..UpdateQueue::default()
         }),
         publish_keys("prices", &["d"]),
-        Verb::UpdateQueue(UpdateQueue {
+        Op::UpdateQueue(UpdateQueue {
             name: "jobs".into(),
             queue: QueueSettings {
                 retain: Retain { for_ms: 9_000, ..Retain::default() },
@@ -391,23 +390,17 @@ fn model_retained_later() -> Vec<Verb> {
     ]
 }
 
-fn publish_keys(queue: &str, keys: &[&str]) -> Verb {
+fn publish_keys(queue: &str, keys: &[&str]) -> Op {
     let message = |key: &&str| Message { key: Bytes::copy_from_slice(key.as_bytes()), ..Message::default() };
     let messages: Vec<Message> = keys.iter().map(message).collect();
     publish_all(queue, &messages)
 }
 
-fn publish_all(queue: &str, messages: &[Message]) -> Verb {
+fn publish_all(queue: &str, messages: &[Message]) -> Op {
     let encoded: Vec<Vec<u8>> = messages.iter().map(Message::encode_to_vec).collect();
     let (lengths, packed) = Publish::pack(&encoded);
     let attributes = messages.iter().fold(0, |all, message| all | attributes(message));
-    Verb::Publish(Publish {
-        queue: queue.into(),
-        lengths,
-        messages: packed,
-        attributes,
-        ..Publish::default()
-    })
+    Op::Publish(Publish { queue: queue.into(), lengths, messages: packed, attributes, ..Publish::default() })
 }
 
 fn golden(name: &str, written: &str) -> String {

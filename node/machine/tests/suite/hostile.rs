@@ -7,15 +7,15 @@ use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::command::{
     Action, Batch, BeginEpoch, CloseProducer, Command, CreateQueue, CreateSub, Credit, DeleteQueue,
-    DeleteSub, Detach, GiveNodeIds, Grant, Note, OpenProducer, Order, Outcome, Pause, Permission, Publish,
-    PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, Reschedule, Retain,
-    Seek, Selector, Settings, Settle, Start, StartKind, Tick, Transact, Unpark, UpdateQueue, UpdateSub, User,
-    Verb,
+    DeleteSub, Detach, GiveNodeIds, Grant, Op, OpenProducer, Order, Outcome, Pause, Permission, Publish,
+    PublishTo, Purge, Put, PutNamespace, PutUser, QueueSettings, Quotas, RaiseVersion, RecordAudit,
+    Reschedule, Retain, Seek, Selector, Settings, Settle, Start, StartKind, Tick, Transact, Unpark,
+    UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::{Read, Store, StoreError};
-use quorate_machine::{ApplyError, MemoryStore, apply, check, foresee, is_limited, lawful};
+use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited, precheck, validate};
 
 /// A state with something of everything in it.
 fn lived_in() -> World {
@@ -23,11 +23,11 @@ fn lived_in() -> World {
     world.create("strict", Order::Total).expect("the name is free");
     let opened = world.open("billing");
     let bodies = ["a", "b", "c", "d", "e", "f"];
-    world.one(Verb::Publish(publish("jobs", (opened.producer, 1), 1, &bodies))).expect("it is open");
-    world.one(Verb::Publish(publish("strict", (opened.producer, 1), 7, &bodies))).expect("it is open");
+    world.one(Op::Publish(publish("jobs", (opened.producer, 1), 1, &bodies))).expect("it is open");
+    world.one(Op::Publish(publish("strict", (opened.producer, 1), 7, &bodies))).expect("it is open");
     let retain = Retain { latest_per_key: true, count: 3, for_ms: 100, bytes: 50, until_done: false };
-    world.one(Verb::CreateQueue(log(retain))).expect("the name is free");
-    world.one(Verb::Publish(keyed("log", &["a", "b", "a", "c"]))).expect("all have keys");
+    world.one(Op::CreateQueue(log(retain))).expect("the name is free");
+    world.one(Op::Publish(keyed("log", &["a", "b", "a", "c"]))).expect("all have keys");
     let later = Message { delay_ms: 90_000, id: "later".into(), ..Message::default() };
     let (lengths, messages) = Publish::pack(&[later.encode_to_vec()]);
     let later = Publish {
@@ -38,13 +38,13 @@ fn lived_in() -> World {
         ..Publish::default()
     };
     world.create("late", Order::None).expect("the name is free");
-    world.one(Verb::Publish(later)).expect("the queue is there");
+    world.one(Op::Publish(later)).expect("the queue is there");
     world.attach(1, 4);
     let got = world.got();
     world.settle_one(got[1], Outcome::Retry);
     world.one(attach("strict", 2, 4)).expect("the queue is there");
     world
-        .one(Verb::DeleteQueue(DeleteQueue { namespace: String::new(), name: "nothing".into() }))
+        .one(Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: "nothing".into() }))
         .expect_err("none");
     world
 }
@@ -62,28 +62,28 @@ fn keyed(queue: &str, keys: &[&str]) -> Publish {
 }
 
 /// One of each verb, all of which find what they name.
-fn valid() -> Vec<Verb> {
+fn valid() -> Vec<Op> {
     let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
     let settings =
         Settings { order: 2, lease_ms: 500, backoff_first_ms: 3, backoff_last_ms: 9, ..Settings::default() };
     let mut all = vec![
-        Verb::CreateQueue(CreateQueue {
+        Op::CreateQueue(CreateQueue {
             namespace: "default".into(),
             name: "new".into(),
             settings,
             ..CreateQueue::default()
         }),
-        Verb::OpenProducer(OpenProducer {
+        Op::OpenProducer(OpenProducer {
             namespace: "default".into(),
             session: "other".into(),
             ttl_ms: 2000,
             holder: holder(1),
             resume: 0,
         }),
-        Verb::Publish(Publish { acked_seq: 3, ..publish("jobs", (1, 1), 13, &["g", "h"]) }),
-        Verb::Publish(publish("strict", (0, 0), 0, &["i"])),
-        Verb::Publish(keyed("log", &["a", "d"])),
-        Verb::UpdateQueue(UpdateQueue {
+        Op::Publish(Publish { acked_seq: 3, ..publish("jobs", (1, 1), 13, &["g", "h"]) }),
+        Op::Publish(publish("strict", (0, 0), 0, &["i"])),
+        Op::Publish(keyed("log", &["a", "d"])),
+        Op::UpdateQueue(UpdateQueue {
             name: "log".into(),
             queue: QueueSettings {
                 retain: Retain { latest_per_key: true, count: 1, ..Retain::default() },
@@ -93,8 +93,8 @@ fn valid() -> Vec<Verb> {
         }),
         attach("jobs", 1, 9),
         attach("jobs", 3, 2),
-        Verb::Credit(Credit { consumer: 2, generation: 1, credit: 6, away: 0 }),
-        Verb::Settle(Settle {
+        Op::Credit(Credit { consumer: 2, generation: 1, credit: 6, away: 0 }),
+        Op::Settle(Settle {
             consumer: 1,
             ranges: vec![
                 range(got, 1, Outcome::Ack),
@@ -102,52 +102,48 @@ fn valid() -> Vec<Verb> {
             ],
             ..Settle::default()
         }),
-        Verb::CreateSub(CreateSub { queue: "late".into(), name: "more".into(), ..CreateSub::default() }),
-        Verb::UpdateSub(UpdateSub {
+        Op::CreateSub(CreateSub { queue: "late".into(), name: "more".into(), ..CreateSub::default() }),
+        Op::UpdateSub(UpdateSub {
             queue: "late".into(),
             name: "more".into(),
             settings: Settings { order: 0, ..settings },
             ..UpdateSub::default()
         }),
-        Verb::Pause(Pause { queue: "late".into(), name: "more".into(), paused: true, ..Pause::default() }),
-        Verb::Seek(Seek {
+        Op::Pause(Pause { queue: "late".into(), name: "more".into(), paused: true, ..Pause::default() }),
+        Op::Seek(Seek {
             queue: "late".into(),
             name: "more".into(),
             to: Start { kind: StartKind::Earliest.into(), at: 0 },
             ..Seek::default()
         }),
-        Verb::Reschedule(Reschedule { queue: "late".into(), id: "later".into(), ..Reschedule::default() }),
-        Verb::Unpark(Unpark {
+        Op::Reschedule(Reschedule { queue: "late".into(), id: "later".into(), ..Reschedule::default() }),
+        Op::Unpark(Unpark {
             queue: "jobs".into(),
             action: Action::Redrive.into(),
             selector: Selector::default(),
             ..Unpark::default()
         }),
-        Verb::Transact(transacted()),
-        Verb::DeleteSub(DeleteSub { queue: "late".into(), name: "more".into(), ..DeleteSub::default() }),
-        Verb::Purge(Purge { name: "late".into(), ..Purge::default() }),
-        Verb::Detach(Detach { consumer: 2, generation: 1, died: false }),
-        Verb::CloseProducer(CloseProducer { producer: 1, epoch: 1 }),
-        Verb::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
-        Verb::Tick(Tick {}),
+        Op::Transact(transacted()),
+        Op::DeleteSub(DeleteSub { queue: "late".into(), name: "more".into(), ..DeleteSub::default() }),
+        Op::Purge(Purge { name: "late".into(), ..Purge::default() }),
+        Op::Detach(Detach { consumer: 2, generation: 1, died: false }),
+        Op::CloseProducer(CloseProducer { producer: 1, epoch: 1 }),
+        Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
+        Op::Tick(Tick {}),
     ];
     all.extend(administrative());
     all
 }
 
 /// What clients do not work with, but run the cluster.
-fn administrative() -> Vec<Verb> {
+fn administrative() -> Vec<Op> {
     vec![
-        Verb::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
-        Verb::BeginEpoch(BeginEpoch { numbers_from: 9 }),
-        Verb::RaiseVersion(RaiseVersion { to: 1 }),
-        Verb::PutUser(PutUser { name: "ada".into(), user: Some(admin()), ..PutUser::default() }),
-        Verb::PutNamespace(PutNamespace {
-            name: "shop".into(),
-            quotas: Some(Quotas::default()),
-            revision: 0,
-        }),
-        Verb::Note(Note { act: 20, subject: "n4".into(), done: true }),
+        Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
+        Op::BeginEpoch(BeginEpoch { numbers_from: 9 }),
+        Op::RaiseVersion(RaiseVersion { to: 1 }),
+        Op::PutUser(PutUser { name: "ada".into(), user: Some(admin()), ..PutUser::default() }),
+        Op::PutNamespace(PutNamespace { name: "shop".into(), quotas: Some(Quotas::default()), revision: 0 }),
+        Op::RecordAudit(RecordAudit { act: 20, subject: "n4".into(), done: true }),
     ]
 }
 
@@ -168,8 +164,8 @@ fn transacted() -> Transact {
 
 #[test]
 fn the_valid_verbs_are_all_verbs() {
-    crate::common::verbs::assert_every(valid(), "add one that finds what it names to `valid` here");
-    let (declared, read) = crate::common::verbs::tags();
+    crate::common::op_names::assert_every(valid(), "add one that finds what it names to `valid` here");
+    let (declared, read) = crate::common::op_names::tags();
     assert_eq!(
         declared, read,
         "left: tags of `Verb`; right: those that `Command` reads, and it drops any other"
@@ -205,9 +201,9 @@ fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
 #[test]
 fn the_valid_batch_is_valid() {
     let mut world = lived_in();
-    for verb in valid() {
-        let reply = world.one(verb.clone());
-        assert!(reply.is_ok(), "{reply:?} to {verb:?}");
+    for op in valid() {
+        let reply = world.one(op.clone());
+        assert!(reply.is_ok(), "{reply:?} to {op:?}");
     }
 }
 
@@ -216,19 +212,19 @@ fn the_end_of_time_is_survived() {
     let mut world = lived_in();
     world.clock_ms = u64::MAX;
     world.tick();
-    for verb in valid() {
-        let _ = world.one(verb);
+    for op in valid() {
+        let _ = world.one(op);
     }
     world.clock_ms = 5;
     world.tick();
     assert_eq!(quorate_machine::read::now_ms(&world.store).ok(), Some(u64::MAX), "time does not go back");
 }
 
-fn refused() -> Vec<Verb> {
+fn refused() -> Vec<Op> {
     let namespace = || "default".to_string();
     let settings = Settings::default();
     let create = |name: &str, settings| {
-        Verb::CreateQueue(CreateQueue {
+        Op::CreateQueue(CreateQueue {
             namespace: namespace(),
             name: name.into(),
             settings,
@@ -237,20 +233,20 @@ fn refused() -> Vec<Verb> {
     };
     let open = |session: String, ttl_ms| {
         let (holder, resume) = (holder(1), 0);
-        Verb::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
+        Op::OpenProducer(OpenProducer { namespace: namespace(), session, ttl_ms, holder, resume })
     };
     let good = || publish("jobs", (1, 1), 13, &["x"]);
     let mut attach_badly = Vec::new();
     for twist in 0..5 {
-        let Verb::Attach(mut verb) = attach("jobs", 9, 1) else { unreachable!("it is an attach") };
+        let Op::Attach(mut op) = attach("jobs", 9, 1) else { unreachable!("it is an attach") };
         match twist {
-            0 => verb.session = Bytes::from_static(b"short"),
-            1 => verb.credit = 70_000,
-            2 => verb.session_timeout_ms = 1,
-            3 => verb.name = "x".repeat(129),
-            _ => verb.subscription = "x".repeat(400),
+            0 => op.session = Bytes::from_static(b"short"),
+            1 => op.credit = 70_000,
+            2 => op.session_timeout_ms = 1,
+            3 => op.name = "x".repeat(129),
+            _ => op.subscription = "x".repeat(400),
         }
-        attach_badly.push(Verb::Attach(verb));
+        attach_badly.push(Op::Attach(op));
     }
     let mut all = vec![
         create("", settings),
@@ -261,58 +257,58 @@ fn refused() -> Vec<Verb> {
         create("fine", Settings { order: 7, ..settings }),
         create("fine", Settings { lease_ms: 1, ..settings }),
         create("fine", Settings { backoff_first_ms: 10, backoff_last_ms: 5, ..settings }),
-        Verb::CreateQueue(CreateQueue {
+        Op::CreateQueue(CreateQueue {
             namespace: "else".into(),
             name: "fine".into(),
             settings,
             ..CreateQueue::default()
         }),
-        Verb::DeleteQueue(DeleteQueue { namespace: namespace(), name: "x".repeat(400) }),
+        Op::DeleteQueue(DeleteQueue { namespace: namespace(), name: "x".repeat(400) }),
         open(String::new(), 0),
         open("x".repeat(129), 0),
         open("fine".into(), 1),
-        Verb::CloseProducer(CloseProducer { producer: 1, epoch: 2 }),
-        Verb::CloseProducer(CloseProducer { producer: 9, epoch: 1 }),
-        Verb::Publish(Publish { lengths: vec![], messages: Bytes::new(), ..good() }),
-        Verb::Publish(Publish { lengths: vec![1; 5000], messages: Bytes::from(vec![0; 5000]), ..good() }),
-        Verb::Publish(Publish { lengths: vec![u32::MAX, 4], ..good() }),
-        Verb::Publish(Publish { first_seq: 0, ..good() }),
-        Verb::Publish(Publish { first_seq: u64::MAX, ..good() }),
-        Verb::Publish(Publish { acked_seq: u64::MAX, ..good() }),
-        Verb::Publish(Publish { epoch: 0, ..good() }),
-        Verb::Publish(Publish { producer: 0, ..good() }),
-        Verb::Publish(Publish { queue: "x".repeat(400), ..good() }),
-        Verb::Credit(Credit { consumer: 1, generation: 1, credit: 70_000, away: 0 }),
-        Verb::Credit(Credit { consumer: 1, generation: 9, credit: 7, away: 0 }),
-        Verb::Detach(Detach { consumer: 1, generation: 9, died: false }),
-        Verb::Settle(Settle { consumer: 77, ranges: vec![], ..Settle::default() }),
+        Op::CloseProducer(CloseProducer { producer: 1, epoch: 2 }),
+        Op::CloseProducer(CloseProducer { producer: 9, epoch: 1 }),
+        Op::Publish(Publish { lengths: vec![], messages: Bytes::new(), ..good() }),
+        Op::Publish(Publish { lengths: vec![1; 5000], messages: Bytes::from(vec![0; 5000]), ..good() }),
+        Op::Publish(Publish { lengths: vec![u32::MAX, 4], ..good() }),
+        Op::Publish(Publish { first_seq: 0, ..good() }),
+        Op::Publish(Publish { first_seq: u64::MAX, ..good() }),
+        Op::Publish(Publish { acked_seq: u64::MAX, ..good() }),
+        Op::Publish(Publish { epoch: 0, ..good() }),
+        Op::Publish(Publish { producer: 0, ..good() }),
+        Op::Publish(Publish { queue: "x".repeat(400), ..good() }),
+        Op::Credit(Credit { consumer: 1, generation: 1, credit: 70_000, away: 0 }),
+        Op::Credit(Credit { consumer: 1, generation: 9, credit: 7, away: 0 }),
+        Op::Detach(Detach { consumer: 1, generation: 9, died: false }),
+        Op::Settle(Settle { consumer: 77, ranges: vec![], ..Settle::default() }),
     ];
     all.append(&mut attach_badly);
     all.extend(refused_to_administrators());
     all
 }
 
-fn refused_to_administrators() -> Vec<Verb> {
+fn refused_to_administrators() -> Vec<Op> {
     vec![
-        Verb::PutUser(PutUser { name: "ada".into(), user: Some(User::default()), ..PutUser::default() }),
-        Verb::PutUser(PutUser { name: "ada".into(), revision: 1, user: Some(admin()) }),
-        Verb::PutUser(PutUser { name: "ada".into(), ..PutUser::default() }),
-        Verb::Note(Note { act: 20, subject: "n".repeat(200), done: true }),
-        Verb::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas: None }),
-        Verb::PutNamespace(PutNamespace { name: "shop".into(), revision: 0, quotas: None }),
-        Verb::PutNamespace(PutNamespace { name: "a b".into(), revision: 0, quotas: Some(Quotas::default()) }),
+        Op::PutUser(PutUser { name: "ada".into(), user: Some(User::default()), ..PutUser::default() }),
+        Op::PutUser(PutUser { name: "ada".into(), revision: 1, user: Some(admin()) }),
+        Op::PutUser(PutUser { name: "ada".into(), ..PutUser::default() }),
+        Op::RecordAudit(RecordAudit { act: 20, subject: "n".repeat(200), done: true }),
+        Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas: None }),
+        Op::PutNamespace(PutNamespace { name: "shop".into(), revision: 0, quotas: None }),
+        Op::PutNamespace(PutNamespace { name: "a b".into(), revision: 0, quotas: Some(Quotas::default()) }),
     ]
 }
 
 #[test]
 fn a_refused_command_changes_no_row() {
-    for verb in refused() {
+    for op in refused() {
         let mut world = lived_in();
         let before = rows(&world.store);
         world.after(3);
-        let reply = world.one(verb.clone());
-        assert!(reply.is_err(), "{verb:?}");
-        assert!(rows(&world.store) == before, "{verb:?} changed something");
+        let reply = world.one(op.clone());
+        assert!(reply.is_err(), "{op:?}");
+        assert!(rows(&world.store) == before, "{op:?} changed something");
     }
 }
 
@@ -322,17 +318,17 @@ fn a_refused_command_changes_no_row() {
 fn what_is_foreseen_is_what_happens() {
     let mut foreseen = 0;
     let strange = [
-        Verb::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
-        Verb::Pause(Pause { queue: "jobs".into(), name: "nobody".into(), ..Pause::default() }),
-        Verb::Publish(publish("nowhere", (0, 0), 0, &["x"])),
+        Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
+        Op::Pause(Pause { queue: "jobs".into(), name: "nobody".into(), ..Pause::default() }),
+        Op::Publish(publish("nowhere", (0, 0), 0, &["x"])),
     ];
-    assert_eq!(valid().iter().find_map(|verb| lawful(verb).err()), None);
-    for verb in refused().into_iter().chain(valid()).chain(strange) {
+    assert_eq!(valid().iter().find_map(|op| validate(op).err()), None);
+    for op in refused().into_iter().chain(valid()).chain(strange) {
         let mut world = lived_in();
-        let told = foresee(&world.store, &verb).expect("memory works");
-        let reply = world.one(verb.clone());
-        if let (Some(refusal), Ok(())) = (told, lawful(&verb)) {
-            assert_eq!(reply, Err(refusal), "{verb:?}");
+        let told = precheck(&world.store, &op).expect("memory works");
+        let reply = world.one(op.clone());
+        if let (Some(refusal), Ok(())) = (told, validate(&op)) {
+            assert_eq!(reply, Err(refusal), "{op:?}");
             foreseen += 1;
         }
     }
@@ -344,20 +340,20 @@ fn a_full_queue_is_foreseen_and_a_repeat_is_not_refused() {
     let mut world = World::new();
     let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
     world
-        .one(Verb::CreateQueue(CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() }))
+        .one(Op::CreateQueue(CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() }))
         .expect("new");
     let opened = world.open("p");
     let session = (opened.producer, opened.epoch);
     assert_eq!(is_limited(&world.store, "", "jobs").ok(), Some(Some(true)));
-    let two = Verb::Publish(publish("jobs", session, 1, &["a", "b"]));
-    assert_eq!(foresee(&world.store, &two).ok(), Some(None));
+    let two = Op::Publish(publish("jobs", session, 1, &["a", "b"]));
+    assert_eq!(precheck(&world.store, &two).ok(), Some(None));
     world.one(two.clone()).expect("room for two");
-    let third = Verb::Publish(publish("jobs", session, 3, &["c"]));
+    let third = Op::Publish(publish("jobs", session, 3, &["c"]));
     let full = Refusal::QueueFull { what: "messages", holds: 2, more: 1, limit: 2 };
-    assert_eq!(foresee(&world.store, &third).ok(), Some(Some(full)));
-    assert_eq!(foresee(&world.store, &two).ok(), Some(None), "it has its receipt");
-    let fenced = Verb::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
-    let told = foresee(&world.store, &fenced).ok().flatten();
+    assert_eq!(precheck(&world.store, &third).ok(), Some(Some(full)));
+    assert_eq!(precheck(&world.store, &two).ok(), Some(None), "it has its receipt");
+    let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
+    let told = precheck(&world.store, &fenced).ok().flatten();
     assert!(matches!(told, Some(Refusal::ProducerFenced { .. })), "{told:?}");
 }
 
@@ -410,11 +406,11 @@ proptest! {
         }
         let good = publish("jobs", (1, 1), 13, &["x"]);
         let verbs = vec![
-            Verb::Publish(Publish { first_seq: seqs[0], acked_seq: seqs[1], ..good.clone() }),
-            Verb::Publish(Publish { first_seq: u64::from(near[3] % 20), acked_seq: u64::from(near[0] % 20), ..good.clone() }),
-            Verb::Publish(Publish { lengths, ..good }),
-            Verb::Settle(Settle { consumer: 1, ranges: ranges.clone(), ..Settle::default() }),
-            Verb::Settle(Settle { consumer: 2, ranges, ..Settle::default() }),
+            Op::Publish(Publish { first_seq: seqs[0], acked_seq: seqs[1], ..good.clone() }),
+            Op::Publish(Publish { first_seq: u64::from(near[3] % 20), acked_seq: u64::from(near[0] % 20), ..good.clone() }),
+            Op::Publish(Publish { lengths, ..good }),
+            Op::Settle(Settle { consumer: 1, ranges: ranges.clone(), ..Settle::default() }),
+            Op::Settle(Settle { consumer: 2, ranges, ..Settle::default() }),
         ];
         survives(&Batch::new(seqs[0], verbs.into_iter().map(Command::from).collect()).encode())?;
     }
@@ -463,9 +459,9 @@ fn a_damaged_row_is_an_error_and_no_panic() {
     let world = lived_in();
     let mut met = 0;
     for (key, _) in world.store.rows() {
-        for verb in valid() {
+        for op in valid() {
             let mut store = Damaged { rows: world.store.clone(), key: key.to_vec() };
-            let entry = Batch::new(world.clock_ms + 10, vec![Command::from(verb)]).encode();
+            let entry = Batch::new(world.clock_ms + 10, vec![Command::from(op)]).encode();
             met += usize::from(apply(&mut store, &entry).is_err());
         }
     }

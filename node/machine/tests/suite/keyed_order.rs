@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::common::{Got, World, attach, range};
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Detach, Order, Outcome, Publish, Settings, Settle, Verb};
+use quorate_machine::command::{Detach, Op, Order, Outcome, Publish, Settings, Settle};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::{KEYED, Message};
 use quorate_machine::read;
@@ -35,20 +35,14 @@ fn key_of(position: u64) -> u64 {
     (position - 1) % KEYS
 }
 
-fn batch(from: u64) -> Verb {
+fn batch(from: u64) -> Op {
     let message = |number: u64| {
         let key = Bytes::from((number % KEYS).to_string());
         Message { key, body: Bytes::from_static(b"x"), ..Message::default() }.encode_to_vec()
     };
     let encoded: Vec<Vec<u8>> = (from..from + BATCH).map(message).collect();
     let (lengths, messages) = Publish::pack(&encoded);
-    Verb::Publish(Publish {
-        queue: "jobs".into(),
-        lengths,
-        messages,
-        attributes: KEYED,
-        ..Publish::default()
-    })
+    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, attributes: KEYED, ..Publish::default() })
 }
 
 /// What is known from the outside.
@@ -149,7 +143,7 @@ fn step(
 ) {
     let (consumer, generation) = consumers[at];
     if numbers.below(40) == 0 {
-        world.one(Verb::Detach(Detach { consumer, generation, died: false })).expect("it is attached");
+        world.one(Op::Detach(Detach { consumer, generation, died: false })).expect("it is attached");
         consumers.swap_remove(at);
         watched.held.retain(|_, got| got.consumer != consumer);
         let ended = |effect: &Effect| *effect == Effect::Ended { consumer };
@@ -173,7 +167,7 @@ fn step(
         ranges.push(range(got, 1, outcome));
     }
     let settle = Settle { consumer, ranges, ..Settle::default() };
-    let Ok(Reply::Settled(settled)) = world.one(Verb::Settle(settle)) else { panic!("it is attached") };
+    let Ok(Reply::Settled(settled)) = world.one(Op::Settle(settle)) else { panic!("it is attached") };
     assert_eq!(settled.refused, [], "what is held can be settled");
     for position in acknowledged {
         watched.acknowledged.entry(key_of(position)).or_default().push(position);

@@ -2,33 +2,33 @@
 
 use crate::common::{World, attach, publish};
 use quorate_machine::command::{
-    CreateQueue, CreateSub, DeleteQueue, OpenProducer, Order, Publish, Put, PutNamespace, Quotas, Transact,
-    Verb,
+    CreateQueue, CreateSub, DeleteQueue, Op, OpenProducer, Order, Publish, Put, PutNamespace, Quotas,
+    Transact,
 };
 use quorate_machine::limits::NAMESPACES_MAX;
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Reply};
 
-fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Verb {
-    Verb::PutNamespace(PutNamespace { name: name.into(), revision, quotas })
+fn put(name: &str, revision: u64, quotas: Option<Quotas>) -> Op {
+    Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas })
 }
 
-fn create(namespace: &str, name: &str) -> Verb {
+fn create(namespace: &str, name: &str) -> Op {
     let (namespace, name) = (namespace.into(), name.into());
-    Verb::CreateQueue(CreateQueue { namespace, name, ..CreateQueue::default() })
+    Op::CreateQueue(CreateQueue { namespace, name, ..CreateQueue::default() })
 }
 
-fn delete(namespace: &str, name: &str) -> Verb {
-    Verb::DeleteQueue(DeleteQueue { namespace: namespace.into(), name: name.into() })
+fn delete(namespace: &str, name: &str) -> Op {
+    Op::DeleteQueue(DeleteQueue { namespace: namespace.into(), name: name.into() })
 }
 
-fn publish_in(namespace: &str, bodies: &[&str]) -> Verb {
-    Verb::Publish(Publish { namespace: namespace.into(), ..publish("jobs", (0, 0), 0, bodies) })
+fn publish_in(namespace: &str, bodies: &[&str]) -> Op {
+    Op::Publish(Publish { namespace: namespace.into(), ..publish("jobs", (0, 0), 0, bodies) })
 }
 
-fn write(namespace: &str, value: usize) -> Verb {
+fn write(namespace: &str, value: usize) -> Op {
     let put = vec![Put { key: "k".into(), value: vec![7; value].into(), ..Put::default() }];
-    Verb::Transact(Transact { namespace: namespace.into(), put, ..Transact::default() })
+    Op::Transact(Transact { namespace: namespace.into(), put, ..Transact::default() })
 }
 
 fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
@@ -50,7 +50,7 @@ fn names_are_apart_and_sessions_do_not_reach_over() {
     let session = world.open("p");
     let there =
         Publish { namespace: "shop".into(), ..publish("jobs", (session.producer, session.epoch), 1, &["d"]) };
-    assert_eq!(world.one(Verb::Publish(there)), Err(Refusal::UnknownProducer));
+    assert_eq!(world.one(Op::Publish(there)), Err(Refusal::UnknownProducer));
     assert_eq!(world.one(create("bank", "jobs")), Err(Refusal::UnknownNamespace("bank".into())));
 }
 
@@ -65,13 +65,13 @@ fn a_quota_holds_exactly() {
     assert_eq!(world.one(create("shop", "third")), reached("queues", 2));
     let subscribe = |name: &str| {
         let (namespace, queue, name) = ("shop".into(), "jobs".into(), name.into());
-        Verb::CreateSub(CreateSub { namespace, queue, name, ..CreateSub::default() })
+        Op::CreateSub(CreateSub { namespace, queue, name, ..CreateSub::default() })
     };
     world.one(subscribe("a")).expect("three");
     assert_eq!(world.one(subscribe("b")), reached("subscriptions", 3));
     let attach_in = |name| {
-        let Verb::Attach(attach) = attach("jobs", name, 0) else { panic!("it attaches") };
-        Verb::Attach(quorate_machine::command::Attach { namespace: "shop".into(), ..attach })
+        let Op::Attach(attach) = attach("jobs", name, 0) else { panic!("it attaches") };
+        Op::Attach(quorate_machine::command::Attach { namespace: "shop".into(), ..attach })
     };
     world.one(attach_in(1)).expect("one");
     world.one(attach_in(1)).expect("the same again");
@@ -104,12 +104,12 @@ fn one_that_is_deleted_leaves_its_names_and_nothing_else() {
     let (namespace, session) = ("shop".to_owned(), "p".to_owned());
     let holder = crate::common::holder(1);
     world
-        .one(Verb::OpenProducer(OpenProducer { namespace, session, holder, ttl_ms: 2000, resume: 0 }))
+        .one(Op::OpenProducer(OpenProducer { namespace, session, holder, ttl_ms: 2000, resume: 0 }))
         .expect("open");
     world.one(delete("shop", "jobs")).expect("deleted");
     let gone = Put { key: "k".into(), delete: true, ..Put::default() };
     world
-        .one(Verb::Transact(Transact { namespace: "shop".into(), put: vec![gone], ..Transact::default() }))
+        .one(Op::Transact(Transact { namespace: "shop".into(), put: vec![gone], ..Transact::default() }))
         .expect("deleted");
     world.one(put("shop", 1, None)).expect("it is empty");
     while world.is_due() {
@@ -139,7 +139,7 @@ fn names_beyond_the_bound_raise_the_floor() {
             publish_in(&name, &["a", "b"]),
             delete(&name, "jobs"),
             put(&name, 1, None),
-            Verb::Tick(quorate_machine::command::Tick {}),
+            Op::Tick(quorate_machine::command::Tick {}),
         ];
         world.entry(entry).into_iter().for_each(|outcome| drop(outcome.expect("carried out")));
     }

@@ -1,7 +1,7 @@
 //! Parked messages that are redriven or discarded by a job, at a rate or in bounded steps.
 
 use crate::common::{World, positions};
-use quorate_machine::command::{Action, Order, Outcome, Selector, Unpark, Verb};
+use quorate_machine::command::{Action, Op, Order, Outcome, Selector, Unpark};
 use quorate_machine::reply::Reply;
 
 fn unpark(world: &mut World, action: Action, per_second: u32) -> (u64, u64) {
@@ -12,7 +12,7 @@ fn unpark(world: &mut World, action: Action, per_second: u32) -> (u64, u64) {
         per_second,
         ..Unpark::default()
     };
-    match world.one(Verb::Unpark(command)) {
+    match world.one(Op::Unpark(command)) {
         Ok(Reply::Unparked { messages, job }) => (messages, job),
         other => panic!("{other:?}"),
     }
@@ -80,7 +80,7 @@ fn a_job_ends_where_it_was_to_end_whatever_is_parked_again() {
         per_second: 1,
         ..Unpark::default()
     };
-    let redriven = world.one(Verb::Unpark(command));
+    let redriven = world.one(Op::Unpark(command));
     assert_eq!(redriven, Ok(Reply::Unparked { messages: 1, job: 1 }));
     let again = world.got();
     assert_eq!(positions(&again), [1]);

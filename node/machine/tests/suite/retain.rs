@@ -5,8 +5,8 @@ use crate::common::{World, positions};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, Publish, Purge, QueueSettings, Retain, Settings, Start, StartKind, UpdateQueue,
-    Verb,
+    CreateQueue, CreateSub, Op, Publish, Purge, QueueSettings, Retain, Settings, Start, StartKind,
+    UpdateQueue,
 };
 use quorate_machine::limits::PUBLISH_MESSAGES_MAX;
 use quorate_machine::message::{Message, attributes};
@@ -24,14 +24,14 @@ fn create(retain: Retain) -> World {
     let queue = QueueSettings { retain, ..QueueSettings::default() };
     let settings = Settings { lease_ms: 60_000, ..Settings::default() };
     let create = CreateQueue { name: "jobs".into(), queue, settings, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(create)).expect("the name is free");
+    world.one(Op::CreateQueue(create)).expect("the name is free");
     world
 }
 
 fn update(world: &mut World, retain: Retain) {
     let queue = QueueSettings { retain, ..QueueSettings::default() };
     let command = UpdateQueue { name: "jobs".into(), queue, ..UpdateQueue::default() };
-    world.one(Verb::UpdateQueue(command)).expect("it is allowed");
+    world.one(Op::UpdateQueue(command)).expect("it is allowed");
 }
 
 /// So many batches of one message.
@@ -50,7 +50,7 @@ fn publish_keys(world: &mut World, keys: &[String]) -> Outcome {
     let (lengths, packed) = Publish::pack(&encoded);
     let attributes = messages.iter().fold(0, |all, one| all | attributes(one));
     let queue = "jobs".into();
-    world.one(Verb::Publish(Publish { queue, lengths, messages: packed, attributes, ..Publish::default() }))
+    world.one(Op::Publish(Publish { queue, lengths, messages: packed, attributes, ..Publish::default() }))
 }
 
 fn page(world: &World, from: u64) -> read::Page {
@@ -145,7 +145,7 @@ fn a_long_batch_of_keys_that_is_too_old_leaves_in_bounded_steps() {
     let order = quorate_machine::command::Order::Key.into();
     let settings = Settings { lease_ms: 60_000, order, ..Settings::default() };
     let create = CreateQueue { name: "jobs".into(), queue, settings, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(create)).expect("the name is free");
+    world.one(Op::CreateQueue(create)).expect("the name is free");
     let keys: Vec<String> = (0..1000).map(|key| key.to_string()).collect();
     publish_keys(&mut world, &keys).expect("there is room");
     world.attach(1, 100);
@@ -243,7 +243,7 @@ fn looking(world: &mut World, rows_max: u64) {
     let (queue, name) = ("jobs".into(), "late".into());
     let start = Start { kind: StartKind::Earliest.into(), at: 0 };
     world
-        .one(Verb::CreateSub(CreateSub { queue, name, start, ..CreateSub::default() }))
+        .one(Op::CreateSub(CreateSub { queue, name, start, ..CreateSub::default() }))
         .expect("the name is free");
     assert!(late(world).unseen > 0, "it has not seen everything yet");
     world.rows_max = None;
@@ -313,7 +313,7 @@ fn what_is_superseded_before_a_subscription_looks_at_it_is_done_for_it() {
 fn what_waits_to_be_swept_is_not_brought_back_by_new_bounds() {
     let mut world = create(NONE);
     world.publish(&["a", "b"]);
-    world.one(Verb::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it is there");
+    world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it is there");
     update(&mut world, Retain { until_done: true, for_ms: 60_000, ..NONE });
     while is_due(&world) {
         world.tick();
@@ -330,7 +330,7 @@ fn the_positions_of_a_deleted_queue_are_missing_also_where_the_latest_of_each_ke
     world.delete("jobs").expect("it is there");
     let queue = QueueSettings { retain, ..QueueSettings::default() };
     let again = CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(again)).expect("the name is free");
+    world.one(Op::CreateQueue(again)).expect("the name is free");
     assert_eq!(page(&world, 1).missing, [(1, 3)]);
     for _ in 0..2 {
         publish_keys(&mut world, &["a".into()]).expect("it has a key");

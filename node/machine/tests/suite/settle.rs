@@ -1,7 +1,7 @@
 //! P4, P9: leases, tokens, and what becomes of messages, with order `none`.
 
 use crate::common::{BACKOFF_MS, Got, LEASE_MS, World, attach, positions, publish, range, reasons};
-use quorate_machine::command::{Order, Outcome, Settle, SettleRange, Verb};
+use quorate_machine::command::{Op, Order, Outcome, Settle, SettleRange};
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::read::{self, State};
 use quorate_machine::reply::{Refusal, Reply};
@@ -170,7 +170,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
 fn deliveries_coalesce_over_an_entry() {
     let mut world = World::with_queue(Order::None);
     world.attach(1, 100);
-    let one = || Verb::Publish(publish("jobs", (0, 0), 0, &["x"]));
+    let one = || Op::Publish(publish("jobs", (0, 0), 0, &["x"]));
     world.entry(vec![one(), one(), one()]);
     assert_eq!(positions(&world.got()), [1, 2, 3]);
     assert_eq!(world.last.as_ref().unwrap().effects.len(), 1, "one lease");
@@ -208,12 +208,12 @@ fn a_settle_is_bounded() {
     let mut world = World::with_queue(Order::None);
     let session = world.attach(1, 1);
     let got = Got { consumer: session.consumer, position: 1, token: 1, attempt: 1 };
-    let settle = |ranges| Verb::Settle(Settle { consumer: session.consumer, ranges, ..Settle::default() });
+    let settle = |ranges| Op::Settle(Settle { consumer: session.consumer, ranges, ..Settle::default() });
     let many = world.one(settle(vec![range(got, 1, Outcome::Ack); SETTLE_RANGES_MAX + 1]));
     assert!(matches!(many, Err(Refusal::Invalid { field: "ranges", .. })), "{many:?}");
     let wide = world.one(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
     assert!(matches!(wide, Err(Refusal::Invalid { field: "ranges", .. })), "{wide:?}");
     assert_eq!(world.one(settle(vec![])), Ok(Reply::Settled(Default::default())));
-    let nobody = world.one(Verb::Settle(Settle { consumer: 99, ranges: vec![], ..Settle::default() }));
+    let nobody = world.one(Op::Settle(Settle { consumer: 99, ranges: vec![], ..Settle::default() }));
     assert_eq!(nobody, Err(Refusal::UnknownConsumer));
 }

@@ -3,8 +3,8 @@
 
 use crate::common::{LEASE_MS, World, attach, publish};
 use quorate_machine::command::{
-    Attach, Batch, Caller, Command, CreateQueue, DeleteQueue, Grant, OnExhausted, Outcome, Permission,
-    PutUser, QueueSettings, Settings, UpdateQueue, User, Verb,
+    Attach, Batch, Caller, Command, CreateQueue, DeleteQueue, Grant, OnExhausted, Op, Outcome, Permission,
+    PutUser, QueueSettings, Settings, UpdateQueue, User,
 };
 use quorate_machine::limits::TRACE_BYTES_MIN;
 use quorate_machine::read::{self, Trace};
@@ -12,8 +12,8 @@ use quorate_machine::reply::Refusal;
 use quorate_machine::tables::EventKind::{self, *};
 use quorate_machine::{apply, check};
 
-fn queue(trace_bytes: u64) -> Verb {
-    Verb::CreateQueue(CreateQueue {
+fn queue(trace_bytes: u64) -> Op {
+    Op::CreateQueue(CreateQueue {
         name: "jobs".into(),
         queue: QueueSettings { trace_bytes, ..QueueSettings::default() },
         settings: Settings {
@@ -44,9 +44,9 @@ fn kinds(trace: &Trace) -> Vec<EventKind> {
 }
 
 /// A consumer that is shown to people under a name.
-fn consumer(name: &str) -> Verb {
-    let Verb::Attach(attach) = attach("jobs", 1, 1000) else { panic!("it attaches") };
-    Verb::Attach(Attach { name: name.into(), ..attach })
+fn consumer(name: &str) -> Op {
+    let Op::Attach(attach) = attach("jobs", 1, 1000) else { panic!("it attaches") };
+    Op::Attach(Attach { name: name.into(), ..attach })
 }
 
 #[test]
@@ -55,11 +55,10 @@ fn a_trace_says_who_published_a_message_who_had_it_and_what_came_of_it() {
     let permissions = vec![Permission::Admin.into()];
     let grants = vec![Grant { namespace: "*".into(), pattern: "*".into(), permissions, ..Grant::default() }];
     let ada = User { password: "$argon2id$secret".into(), grants, ..User::default() };
-    world.one(Verb::PutUser(PutUser { name: "ada".into(), revision: 0, user: Some(ada) })).expect("lawful");
+    world.one(Op::PutUser(PutUser { name: "ada".into(), revision: 0, user: Some(ada) })).expect("lawful");
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
-    let by_ada =
-        |verb: Verb| Command { caller: Some(Caller { user: 1, revision: 1 }), ..Command::from(verb) };
-    let publish = by_ada(Verb::Publish(publish("jobs", (0, 0), 0, &["a", "b", "c"])));
+    let by_ada = |op: Op| Command { caller: Some(Caller { user: 1, revision: 1 }), ..Command::from(op) };
+    let publish = by_ada(Op::Publish(publish("jobs", (0, 0), 0, &["a", "b", "c"])));
     let batch = Batch::new(world.clock_ms, vec![publish, by_ada(consumer("worker-7"))]);
     world.last = Some(apply(&mut world.store, &batch.encode()).expect("memory works"));
     let got = world.got();
@@ -88,7 +87,7 @@ fn a_trace_has_as_many_bytes_as_its_queue_says_and_forgets_the_oldest() {
         "a name for people that is as long as it may be, so that there is more to write of each of them";
     world.one(consumer(name)).expect("lawful");
     for _ in 0..600 {
-        world.one(Verb::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+        world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
     }
     check::check(&world.store).expect("sound");
     assert_eq!(kinds(&trace(&world, 1)), [], "the oldest went");
@@ -103,13 +102,13 @@ fn a_trace_that_is_not_wanted_any_more_goes_with_the_ticks_and_so_does_a_deleted
         let mut world = World::new();
         world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
         for _ in 0..300 {
-            world.one(Verb::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+            world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
         }
         let refused = |world: &World| read::trace(&world.store, "", "jobs", 1, 0).expect_err("refused");
         world
             .one(match deleted {
-                true => Verb::DeleteQueue(DeleteQueue { name: "jobs".into(), ..DeleteQueue::default() }),
-                false => Verb::UpdateQueue(UpdateQueue { name: "jobs".into(), ..UpdateQueue::default() }),
+                true => Op::DeleteQueue(DeleteQueue { name: "jobs".into(), ..DeleteQueue::default() }),
+                false => Op::UpdateQueue(UpdateQueue { name: "jobs".into(), ..UpdateQueue::default() }),
             })
             .expect("lawful");
         let refusal = refused(&world).to_string();
@@ -131,12 +130,12 @@ fn what_an_entry_has_no_room_to_forget_is_left_to_ticks() {
     let mut world = World { unchecked: true, rows_max: Some(1), ..World::new() };
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {
-        world.one(Verb::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
+        world.one(Op::Publish(publish("jobs", (0, 0), 0, &["a"]))).expect("lawful");
     }
     assert!(!world.is_due(), "one goes for each that comes");
     let sessions = ["x", "y"].map(|name| world.open(&name.repeat(100)));
     let singles = (1..=100).flat_map(|seq| sessions.iter().map(move |one| ((one.producer, one.epoch), seq)));
-    world.entry(singles.map(|(session, seq)| Verb::Publish(publish("jobs", session, seq, &["b"]))).collect());
+    world.entry(singles.map(|(session, seq)| Op::Publish(publish("jobs", session, seq, &["b"]))).collect());
     assert!(world.is_due(), "more has to go than an entry removes");
     while world.is_due() {
         world.tick();

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use prost::Message as _;
 use quorate_machine::check;
 use quorate_machine::command::{
-    Batch, Command, Condition, CreateQueue, LeaseRange, Order, Outcome as To, Publish, PublishTo, Put,
-    QueueSettings, Require, RequireLengthBelow, RequireTail, RequireVersion, SettleLease, Transact, Verb,
+    Batch, Command, Condition, CreateQueue, LeaseRange, Op, Order, Outcome as To, Publish, PublishTo, Put,
+    QueueSettings, Require, RequireLengthBelow, RequireTail, RequireVersion, SettleLease, Transact,
 };
 use quorate_machine::limits::{
     KV_KEY_BYTES_MAX, KV_VALUE_BYTES_MAX, PUBLISH_MESSAGES_MAX, TRANSACTION_PARTS_MAX,
@@ -28,8 +28,8 @@ fn world() -> (World, Vec<Got>) {
     let mut world = World::with_queue(Order::None);
     let queue = QueueSettings { max_length: 1, ..QueueSettings::default() };
     let full = CreateQueue { name: "full".into(), queue, ..CreateQueue::default() };
-    world.one(Verb::CreateQueue(full)).expect("the name is free");
-    world.one(Verb::Publish(publish("full", (0, 0), 0, &["x"]))).expect("there is room for one");
+    world.one(Op::CreateQueue(full)).expect("the name is free");
+    world.one(Op::Publish(publish("full", (0, 0), 0, &["x"]))).expect("there is room for one");
     world.open("steps");
     world.publish(&["a", BIG, "c"]);
     world.attach(1, 3);
@@ -77,23 +77,23 @@ fn done(outcome: Outcome) -> Transacted {
 #[test]
 fn a_step_happens_once_however_often_it_is_sent() {
     let (mut world, got) = world();
-    let first = done(world.one(Verb::Transact(step(&got))));
+    let first = done(world.one(Op::Transact(step(&got))));
     assert_eq!((first.published[0].positions[0].first_position, &first.versions[..]), (4, &[1][..]));
     for _ in 0..2 {
-        let again = done(world.one(Verb::Transact(step(&got))));
+        let again = done(world.one(Op::Transact(step(&got))));
         assert_eq!(again, Transacted { duplicate: true, ..first.clone() });
     }
     assert_eq!(world.stat().length, 2);
     // Under another number it is another one, and the leases are gone.
-    let stale = world.one(Verb::Transact(Transact { seq: 2, ..step(&got) }));
+    let stale = world.one(Op::Transact(Transact { seq: 2, ..step(&got) }));
     let found = Found::NotHeld(1);
     assert_eq!(stale, Err(Refusal::PreconditionFailed { part: Part::Settle, nth: 0, found }));
     // What the producer has the receipts of is forgotten.
     let put = vec![put("order/1", "charged")];
     let later = Transact { producer: 1, epoch: 1, seq: 3, acked_seq: 2, put, ..Transact::default() };
-    assert_eq!(done(world.one(Verb::Transact(later))).versions, [2]);
+    assert_eq!(done(world.one(Op::Transact(later))).versions, [2]);
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 2 });
-    assert_eq!(world.one(Verb::Transact(step(&got))), forgotten);
+    assert_eq!(world.one(Op::Transact(step(&got))), forgotten);
 }
 
 /// What is wrong with each, and the step with that in it.
@@ -141,10 +141,10 @@ fn refused(got: &[Got]) -> Vec<(&'static str, Transact)> {
 #[test]
 fn a_refused_transaction_changes_no_row() {
     let (mut world, got) = world();
-    world.one(Verb::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
     let before = world.store.clone();
     for (what, transact) in refused(&got) {
-        let outcome = world.one(Verb::Transact(transact));
+        let outcome = world.one(Op::Transact(transact));
         assert!(outcome.is_err(), "{what}: {outcome:?}");
         let effects = &world.last.as_ref().expect("an entry was applied").effects;
         assert!(effects.is_empty(), "{what}: {effects:?}");
@@ -152,7 +152,7 @@ fn a_refused_transaction_changes_no_row() {
         check::check(&world.store).expect(what);
     }
     // And the step itself is still possible.
-    done(world.one(Verb::Transact(step(&got))));
+    done(world.one(Op::Transact(step(&got))));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_message_goes_to_every_queue_with_a_route_for_it() {
     for (name, route) in [("eu", "orders.eu.*"), ("new", "orders.*.new"), ("all", ">")] {
         let routes = vec![route.to_owned()];
         let queue = CreateQueue { name: name.into(), routes, ..CreateQueue::default() };
-        world.one(Verb::CreateQueue(queue)).expect("the name is free");
+        world.one(Op::CreateQueue(queue)).expect("the name is free");
     }
     let message = |subject: &str| {
         let subject = subject.to_owned();
@@ -169,7 +169,7 @@ fn a_message_goes_to_every_queue_with_a_route_for_it() {
     };
     let (lengths, messages) = Publish::pack(&[message("orders.eu.new"), message("bills.eu")]);
     let publish = vec![PublishTo { queue: String::new(), lengths, messages, attributes: 0 }];
-    let placed = done(world.one(Verb::Transact(Transact { publish, ..Transact::default() }))).published;
+    let placed = done(world.one(Op::Transact(Transact { publish, ..Transact::default() }))).published;
     let counts: Vec<(&str, u32)> = placed
         .iter()
         .map(|one| (one.queue.as_str(), one.positions.iter().map(|run| run.count).sum()))
@@ -181,15 +181,15 @@ fn a_message_goes_to_every_queue_with_a_route_for_it() {
 fn a_key_of_the_state_goes_when_its_time_is_over() {
     let (mut world, _) = world();
     let put = vec![Put { ttl_ms: 50, ..put("lock", "mine") }];
-    done(world.one(Verb::Transact(Transact { put, ..Transact::default() })));
+    done(world.one(Op::Transact(Transact { put, ..Transact::default() })));
     let keys = ["lock".to_owned()];
     let there = |world: &World| read::kv(&world.store, "", &keys).expect("a good key").len();
     assert_eq!(there(&world), 1);
     world.clock_ms += 49;
-    world.one(Verb::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
     assert_eq!(there(&world), 1);
     world.clock_ms += 1;
-    world.one(Verb::Tick(quorate_machine::command::Tick {})).expect("time passes");
+    world.one(Op::Tick(quorate_machine::command::Tick {})).expect("time passes");
     assert_eq!(there(&world), 0);
     check::check(&world.store).expect("sound");
 }
@@ -200,8 +200,8 @@ proptest! {
     fn damaged_transactions_are_answered(at in any::<prop::sample::Index>(), with in any::<u8>(), cut in any::<prop::sample::Index>()) {
         let (mut world, got) = world();
         let mut all: Vec<Command> = refused(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
-            .map(|(_, transact)| Verb::Transact(transact).into()).collect();
-        all.push(Verb::Transact(step(&got)).into());
+            .map(|(_, transact)| Op::Transact(transact).into()).collect();
+        all.push(Op::Transact(step(&got)).into());
         let mut bytes = Batch::new(world.clock_ms, all).encode().to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= with;
@@ -249,7 +249,7 @@ fn the_bodies_that_it_acknowledges_are_not_read_and_go_only_if_it_is_kept() {
     for (queue, is_kept) in [("full", false), ("jobs", true)] {
         let all =
             Transact { settle: settle.clone(), publish: vec![to(queue, &["x"])], ..Transact::default() };
-        let entry = Batch::new(world.clock_ms, vec![Verb::Transact(all).into()]).encode();
+        let entry = Batch::new(world.clock_ms, vec![Op::Transact(all).into()]).encode();
         let applied =
             quorate_machine::apply(&mut ColdBodies(&mut world.store), &entry).expect("memory works");
         assert_eq!(applied.replies[0].is_ok(), is_kept);

@@ -2,7 +2,7 @@
 
 use crate::common::{World, publish};
 use quorate_machine::command::{
-    ApiToken, Batch, Caller, Command, CreateQueue, Grant, Permission, PutUser, User, Verb,
+    ApiToken, Batch, Caller, Command, CreateQueue, Grant, Op, Permission, PutUser, User,
 };
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::{apply, check, read};
@@ -13,12 +13,12 @@ fn admin() -> User {
     User { password: "$argon2id$secret".into(), grants: vec![grant], ..User::default() }
 }
 
-fn put(name: &str, revision: u64, user: Option<User>) -> Verb {
-    Verb::PutUser(PutUser { name: name.into(), revision, user })
+fn put(name: &str, revision: u64, user: Option<User>) -> Op {
+    Op::PutUser(PutUser { name: name.into(), revision, user })
 }
 
-fn asked(user: u64, revision: u64, verb: Verb) -> Command {
-    Command { caller: Some(Caller { user, revision }), ..Command::from(verb) }
+fn asked(user: u64, revision: u64, op: Op) -> Command {
+    Command { caller: Some(Caller { user, revision }), ..Command::from(op) }
 }
 
 fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
@@ -31,7 +31,7 @@ fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
 #[test]
 fn a_command_is_held_against_the_users_of_its_entry() {
     let mut world = World::new();
-    let create = |name: &str| Verb::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
+    let create = |name: &str| Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
     let gone = Some(Refusal::AccessChanged);
     // Anybody, until there is a user: also within an entry.
     let entry = vec![
@@ -44,13 +44,13 @@ fn a_command_is_held_against_the_users_of_its_entry() {
     // Each change of a user ends what was permitted before it, and concerns nobody else.
     let entry = vec![
         asked(1, 1, put("ben", 0, Some(User::default()))),
-        asked(2, 1, Verb::Publish(publish("a", (0, 0), 0, &["x"]))),
+        asked(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
         asked(1, 1, put("ben", 1, Some(User::default()))),
-        asked(2, 1, Verb::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(2, 2, Verb::Publish(publish("a", (0, 0), 0, &["x"]))),
+        asked(2, 1, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        asked(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
         asked(1, 1, put("ben", 2, None)),
-        asked(2, 2, Verb::Publish(publish("a", (0, 0), 0, &["x"]))),
-        asked(2, 0, Verb::Publish(publish("a", (0, 0), 0, &["x"]))),
+        asked(2, 2, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
+        asked(2, 0, Op::Publish(publish("a", (0, 0), 0, &["x"]))),
     ];
     let refused = outcomes(&mut world, entry);
     assert_eq!(refused[..6], [None, None, None, gone.clone(), None, None]);

@@ -3,7 +3,7 @@
 
 use crate::common::World;
 use bytes::Bytes;
-use quorate_machine::command::{Batch, Command, Order, RaiseVersion, Tick, Verb};
+use quorate_machine::command::{Batch, Command, Op, Order, RaiseVersion, Tick};
 use quorate_machine::reply::Reply;
 use quorate_machine::versions::{FIRST, of_entry};
 use quorate_machine::{
@@ -14,17 +14,17 @@ use quorate_machine::{
 const OLD: Versions = Versions { reads_from: 1, reads_to: 1, writes: 1 };
 const NEXT: Versions = Versions { reads_from: 1, reads_to: 2, writes: 2 };
 
-fn of_version(format_version: u32, verbs: Vec<Verb>) -> Bytes {
+fn of_version(format_version: u32, verbs: Vec<Op>) -> Bytes {
     let commands = verbs.into_iter().map(Command::from).collect();
     Batch { format_version, time_ms: 2_000_000, commands }.encode()
 }
 
-fn tick() -> Verb {
-    Verb::Tick(Tick {})
+fn tick() -> Op {
+    Op::Tick(Tick {})
 }
 
-fn raise(to: u32) -> Verb {
-    Verb::RaiseVersion(RaiseVersion { to })
+fn raise(to: u32) -> Op {
+    Op::RaiseVersion(RaiseVersion { to })
 }
 
 /// Bytes of a batch of version 1 with these behind, which follow no schema.
@@ -62,7 +62,7 @@ fn an_entry_of_another_version_is_not_read() {
 #[test]
 fn an_unknown_verb_and_an_unknown_field_are_not_read() {
     // Field 3 of the batch is a command; verb 99 of it, and a field 15 of a tick.
-    assert_eq!(unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")), Unreadable::UnknownVerb { nth: 1 });
+    assert_eq!(unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")), Unreadable::UnknownOp { nth: 1 });
     let tick_with_more = b"\x1a\x04\x52\x02\x78\x07";
     assert_eq!(unreadable(OLD, &with(tick_with_more)), Unreadable::UnknownFields { bytes: 2 });
     assert_eq!(unreadable(OLD, &with(b"\x78\x07")), Unreadable::UnknownFields { bytes: 2 }, "of the batch");

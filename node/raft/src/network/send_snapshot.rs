@@ -15,7 +15,7 @@ use crate::types::{LogId, Types};
 /// A follower that has refused a snapshot is offered one again this often: each costs a flush.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
 /// A snapshot that does not get on for so long is given up where room is short.
-const SHORT_OF_ROOM_STALL: Duration = Duration::from_secs(5);
+const LOW_SPACE_STALL: Duration = Duration::from_secs(5);
 
 impl Connection {
     /// Sends the state. The log keeps what follows `last`, which is where openraft goes on when the state has
@@ -31,7 +31,7 @@ impl Connection {
         // It holds what it needs of the log: where room is short, nobody can wait for that.
         let (log, state, stall) = (shared.log.clone(), shared.state.clone(), shared.snapshot_stall);
         let progress = Progress::with(move || match log.room().is_short() || state.room().is_short() {
-            true => stall.min(SHORT_OF_ROOM_STALL),
+            true => stall.min(LOW_SPACE_STALL),
             false => stall,
         });
         let send =

@@ -11,7 +11,7 @@ use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
 /// A question waits so long for the end: less than a client waits before it asks another node, too.
-const PATIENCE: Duration = Duration::from_millis(200);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A scrub that nobody has asked about for so long gives way to other work: at a low rate it takes days.
 const FORSAKEN_AFTER: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ impl Replica {
             begins
         });
         let mut last = self.0.upkeep.subscribe();
-        drop(tokio::time::timeout(PATIENCE, last.wait_for(|last| running(last) != Some(asked))).await);
+        drop(tokio::time::timeout(WAIT_TIMEOUT, last.wait_for(|last| running(last) != Some(asked))).await);
         let outcome = last.borrow().clone().filter(|(upkeep, _)| *upkeep == asked);
         outcome.ok_or("is busy with another compaction or scrub")?.1
     }

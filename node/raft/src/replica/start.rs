@@ -3,18 +3,19 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use openraft::errors::Fatal;
+use openraft::errors::Fatal as RaftFatal;
 use parking_lot::Mutex;
 use quorate_storage::state::State;
 use tokio::sync::watch;
 
 use super::{Inner, Parts, Replica};
 use crate::addresses::Addresses;
-use crate::agreement::Comparison;
+use crate::digest_check::Comparison;
 use crate::disk_health::Health;
-use crate::ending::Ending;
 use crate::error::Error;
+use crate::fatal::Fatal;
 use crate::gate::Gate;
+use crate::inflight_snapshots::InflightSnapshots;
 use crate::leadership::{self, Leadership};
 use crate::log_store::LogStore;
 use crate::network::{Connections, Network};
@@ -24,7 +25,6 @@ use crate::resets::Resets;
 use crate::state_machine::{Raft, StateMachine};
 use crate::transport::Transport;
 use crate::types::Types;
-use crate::under_way::UnderWay;
 use crate::{failover, health, retention};
 
 impl Replica {
@@ -39,7 +39,7 @@ impl Replica {
         check_version(&state, &gate)?;
         let machine = StateMachine::new(state.clone(), applied, gate.clone());
         let checkpoints = machine.checkpoints();
-        let under_way = Arc::new(UnderWay::default());
+        let under_way = Arc::new(InflightSnapshots::default());
         let (reports, resets) = (Arc::<Reports>::default(), Arc::<Resets>::default());
         let network = Arc::new(Network {
             me: me.clone(),
@@ -127,10 +127,10 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
 }
 
 /// Why a replica does not start: damage that was met on the way says more than openraft does.
-fn not_started(gate: &Gate, e: &Fatal<Types>) -> Error {
+fn not_started(gate: &Gate, e: &RaftFatal<Types>) -> Error {
     match gate.end().why() {
-        Some(Ending::Damaged(e)) => Error::Damaged(e),
-        Some(why @ Ending::Unreadable { .. }) => Error::Unreadable(why.to_string()),
+        Some(Fatal::Damaged(e)) => Error::Damaged(e),
+        Some(why @ Fatal::Unreadable { .. }) => Error::Unreadable(why.to_string()),
         _ => Error::Stopped(e.to_string()),
     }
 }

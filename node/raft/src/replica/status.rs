@@ -10,9 +10,9 @@ use tokio::sync::watch;
 
 use super::Replica;
 use crate::clocks::AgreedTime;
+use crate::disk_policy::Report;
 use crate::error::Error;
 use crate::reports::{Shortage, in_a_word, report_to_wire};
-use crate::standing::Report;
 use crate::types::{Peer, log_id_to_wire, peer_to_wire};
 
 /// Another member, as the leader sees it.

@@ -94,7 +94,7 @@ fn not_taken(e: NotTaken) -> Status {
     let what = e.to_string();
     match e {
         Error::BadChunk { .. } => Status::data_loss(what),
-        Error::NoRoomForSnapshot { .. } | Error::SnapshotWaits { .. } => Status::resource_exhausted(what),
+        Error::NoSpaceForSnapshot { .. } | Error::SnapshotWaits { .. } => Status::resource_exhausted(what),
         Error::SnapshotReplaced { .. } => Status::aborted(what),
         _ => Status::internal(what),
     }

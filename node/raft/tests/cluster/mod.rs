@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_machine::Versions;
-use quorate_machine::command::{Batch, Publish, Verb};
+use quorate_machine::command::{Batch, Op, Publish};
 use quorate_raft::peers::Me;
 use quorate_raft::service::{LocalNode, PeerApi, router};
 use quorate_raft::transport::{BoxedIo, Tcp, Transport};
@@ -206,7 +206,7 @@ impl Node {
     pub async fn propose(&self, bytes: usize) -> oneshot::Receiver<Result<(), NotDone>> {
         let publish =
             Publish { queue: "nowhere".into(), messages: vec![7; bytes].into(), ..Publish::default() };
-        let entry: Bytes = Batch::new(1, vec![Verb::Publish(publish).into()]).encode();
+        let entry: Bytes = Batch::new(1, vec![Op::Publish(publish).into()]).encode();
         let (tell, told) = oneshot::channel();
         self.replica.propose(entry, 1, |done| drop(tell.send(done.map(drop)))).await;
         told

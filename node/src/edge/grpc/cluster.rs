@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_machine::Versions;
-use quorate_machine::command::{By, Recorded};
+use quorate_machine::command::{Actor, Recorded};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_raft::{ReplicaStatus, Upkeep, Work};
@@ -14,7 +14,7 @@ use super::convert;
 use super::credentials::credentials;
 use super::status::Failure;
 use crate::edge::openmetrics;
-use crate::service::cluster::Account;
+use crate::service::cluster::NodeStatus;
 use crate::service::diagnose::Diagnosis;
 use crate::service::recover::Survivor;
 
@@ -179,13 +179,13 @@ impl Cluster for Api {
 }
 
 /// A member's own account of its replicas, or one line that it is unreachable.
-fn replicas_out(mut account: Account) -> Vec<v1::ReplicaStatus> {
+fn replicas_out(mut account: NodeStatus) -> Vec<v1::ReplicaStatus> {
     let unreachable = || vec![ReplicaStatus { role: "unreachable".into(), ..ReplicaStatus::default() }];
     let replicas = account.replicas.take().unwrap_or_else(unreachable);
     replicas.into_iter().map(|replica| replica_out(&account, replica)).collect()
 }
 
-fn replica_out(account: &Account, replica: ReplicaStatus) -> v1::ReplicaStatus {
+fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatus {
     let role = match replica.role.as_str() {
         "leader" => v1::Role::Leader,
         "follower" => v1::Role::Follower,
@@ -237,6 +237,6 @@ fn survivor_out(one: Survivor) -> v1::Survivor {
 
 fn act_out((number, recorded): (u64, Recorded)) -> v1::Act {
     let act = convert::name_of(recorded.act());
-    let Recorded { time_ms, by: By { user, token }, namespace, subject, done, .. } = recorded;
+    let Recorded { time_ms, by: Actor { user, token }, namespace, subject, done, .. } = recorded;
     v1::Act { number, time_ms, user, token, act, namespace, subject, done }
 }

@@ -92,7 +92,7 @@ impl Api {
 
     /// An answer that may be long, with the room that it takes until the client has taken it.
     fn long<T: prost::Message>(&self, answer: T) -> Result<Response<T>, Status> {
-        let room = self.0.outbox().room_now(answer.encoded_len()).map_err(Failure::from)?;
+        let room = self.0.send_budget().try_acquire(answer.encoded_len()).map_err(Failure::from)?;
         let mut response = Response::new(answer);
         response.extensions_mut().insert(Whole::new(room));
         Ok(response)
@@ -120,8 +120,8 @@ impl Api {
         &self,
         half_read_bytes_max: usize,
     ) -> Result<Router<Layers>, tonic_reflection::server::Error> {
-        let (outbox, meters) = (self.0.outbox().clone(), self.0.meters());
-        let half_read = HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, outbox, move |answer| {
+        let (send_budget, meters) = (self.0.send_budget().clone(), self.0.meters());
+        let half_read = HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
             if let Some(reason) = status::reason(answer) {
                 meters.refused_call(&reason);
             }

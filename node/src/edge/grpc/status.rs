@@ -191,7 +191,7 @@ mod tests {
     use quorate_machine::Versions;
     use quorate_machine::reply::{Found, Part, Problem, Refusal};
     use quorate_raft::{Report, Short, Shortage};
-    use quorate_storage::space::{Bound, Room};
+    use quorate_storage::space::{Bound, FreeSpace};
 
     use super::*;
     use crate::cluster::{RaiseError, RemoveError};
@@ -245,7 +245,7 @@ mod tests {
     fn samples() -> Vec<Description> {
         let name = || "n1".to_owned();
         let short = Shortage { nodes: vec![Short { name: name(), report: Report::default() }], voters: 3 };
-        let room = Room { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
+        let room = FreeSpace { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
         let denied = Denied { user: name(), permission: "peek", resource: "queue", name: name() };
         let others: [&dyn Describe; 19] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),

@@ -1,5 +1,5 @@
 //! The body of an answer. While it is not over, its connection is in use; a client that does not take it may
-//! be disconnected (see [`Outbox`]).
+//! be disconnected (see [`SendBudget`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::slots::Call;
-use crate::service::outbox::{Outbox, Room, Taker};
+use crate::service::send_budget::{Permit, SendBudget, Taker};
 
 /// The room of an answer that is one message, among the extensions of its response.
 #[derive(Clone)]
 pub struct Whole {
-    _room: Arc<Room>,
+    _permit: Arc<Permit>,
 }
 
 impl Whole {
     /// Until the client has taken the answer.
-    pub fn new(room: Room) -> Self {
-        Self { _room: Arc::new(room) }
+    pub fn new(permit: Permit) -> Self {
+        Self { _permit: Arc::new(permit) }
     }
 }
 
@@ -35,18 +35,22 @@ pub(super) struct Taken {
     /// Whether the client was handed something.
     handed: bool,
     /// Until the client has taken it.
-    room: Option<Whole>,
+    permit: Option<Whole>,
 }
 
 impl Taken {
     /// Around the body of an answer to `call`.
-    pub(super) fn around(mut answer: Response<Body>, call: Option<Call>, outbox: &Outbox) -> Response<Body> {
-        let room = answer.extensions_mut().remove();
+    pub(super) fn around(
+        mut answer: Response<Body>,
+        call: Option<Call>,
+        send_budget: &SendBudget,
+    ) -> Response<Body> {
+        let permit = answer.extensions_mut().remove();
         let taker = call.as_ref().map(|call| {
             let slot = Arc::clone(call.slot());
-            outbox.taker(move || slot.end())
+            send_budget.taker(move || slot.end())
         });
-        answer.map(|body| Body::new(Self { body, _call: call, taker, handed: false, room }))
+        answer.map(|body| Body::new(Self { body, _call: call, taker, handed: false, permit }))
     }
 }
 
@@ -60,7 +64,7 @@ impl http_body::Body for Taken {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if self.handed {
-            self.room = None;
+            self.permit = None;
         }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         self.handed = matches!(frame, Poll::Ready(Some(_)));

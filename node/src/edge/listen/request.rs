@@ -26,7 +26,7 @@ use super::answer::Taken;
 use super::guard::Connection;
 use super::slots::{Slot, Wait};
 use crate::edge::grpc::status::Failure;
-use crate::service::outbox::Outbox;
+use crate::service::send_budget::SendBudget;
 
 /// The first message of a request has to begin within this.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,24 +57,24 @@ struct Budgets {
     short: Arc<Semaphore>,
     long: Arc<Semaphore>,
     message_bytes_max: usize,
-    outbox: Outbox,
+    send_budget: SendBudget,
     told: Arc<Told>,
 }
 
 impl HalfRead {
     /// Half-sent messages hold at most `bytes_max`; one of more than `message_bytes_max` is refused by its
-    /// service and holds nothing. `outbox` follows how answers are taken; `told` sees the head of each.
+    /// service and holds nothing. `send_budget` follows how answers are taken; `told` sees the head of each.
     pub fn new(
         bytes_max: usize,
         message_bytes_max: usize,
-        outbox: Outbox,
+        send_budget: SendBudget,
         told: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
         let semaphore = |bytes: usize| Arc::new(Semaphore::new(units(bytes) as usize));
         // One message must always fit, or it would wait for ever.
         let long = semaphore(bytes_max.max(message_bytes_max));
         let (short, told) = (semaphore(SHORT_BUDGET_BYTES), Arc::new(told));
-        Self(Arc::new(Budgets { short, long, message_bytes_max, outbox, told }))
+        Self(Arc::new(Budgets { short, long, message_bytes_max, send_budget, told }))
     }
 
     /// The budget that a message of this length is held against.
@@ -129,7 +129,7 @@ where
         Box::pin(async move {
             let answer = answer.await?;
             (budgets.0.told)(&answer);
-            Ok(Taken::around(answer, call, &budgets.0.outbox))
+            Ok(Taken::around(answer, call, &budgets.0.send_budget))
         })
     }
 }

@@ -30,7 +30,7 @@ fn on_connection(pieces: Vec<Vec<u8>>, budgets: &HalfRead, slot: Option<Arc<Slot
 }
 
 fn budgets() -> HalfRead {
-    HalfRead::new(2 * LONG, LONG + 1024, Outbox::default(), |_| {})
+    HalfRead::new(2 * LONG, LONG + 1024, SendBudget::default(), |_| {})
 }
 
 async fn next(body: &mut Gathered) -> Result<usize, Status> {
@@ -106,7 +106,7 @@ async fn where_the_budget_is_spent_a_long_message_waits_and_what_is_complete_or_
 
 #[tokio::test(start_paused = true)]
 async fn who_waits_for_the_budget_for_too_long_is_refused() {
-    let budgets = HalfRead::new(LONG, LONG, Outbox::default(), |_| {});
+    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = gathered(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);
@@ -117,7 +117,7 @@ async fn who_waits_for_the_budget_for_too_long_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn of_one_connection_one_message_waits() {
-    let budgets = HalfRead::new(LONG, LONG, Outbox::default(), |_| {});
+    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = gathered(half(), &budgets);
     assert_eq!(now(&mut first).await, [99]);

@@ -1,7 +1,7 @@
 //! Who asks, and what they may do.
 //!
 //! As long as there are no users, everybody may do everything. From the first user on, each request says who
-//! asks ([`credentials`]); the node looks that up in the state (`identify.rs`) and compares what is asked for
+//! asks ([`credentials`]); the node looks that up in the state (`authenticate.rs`) and compares what is asked for
 //! with the user's grants ([`Principal::permit`]). A command carries the revision of the user by which it was
 //! permitted, and is refused if that is not the last one when it is applied.
 
@@ -14,7 +14,7 @@ pub use permit::{Denied, Need, Subject};
 
 use std::sync::Arc;
 
-use quorate_machine::command::{By, Caller, Grant};
+use quorate_machine::command::{Actor, Caller, Grant};
 use quorate_machine::read;
 use quorate_machine::store::{Read, StoreError};
 
@@ -90,10 +90,10 @@ impl Principal {
     }
 
     /// The name of the user, and of the token that it has shown, for the record of what it does.
-    pub(super) fn by(&self) -> By {
-        let Self::User(user) = self else { return By::default() };
+    pub(super) fn by(&self) -> Actor {
+        let Self::User(user) = self else { return Actor::default() };
         let token = if let Proof::Token(name) = &user.by { name.clone() } else { String::new() };
-        By { user: user.name.clone(), token }
+        Actor { user: user.name.clone(), token }
     }
 
     /// Whether a state knows the user as it was. Fails like the store.

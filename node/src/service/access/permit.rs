@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Condition, Forward, Grant, Permission, PublishTo, Require, Resource, Transact, Verb,
+    Condition, Forward, Grant, Op, Permission, PublishTo, Require, Resource, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_terms::pattern;
@@ -102,7 +102,7 @@ impl Principal {
     ///
     /// # Errors
     /// As [`Self::permit`].
-    pub fn permit_command(&self, namespace: &str, verb: &Verb) -> Result<(), Denied> {
+    pub fn permit_command(&self, namespace: &str, op: &Op) -> Result<(), Denied> {
         if !matches!(self, Self::User(_)) {
             return Ok(());
         }
@@ -119,34 +119,34 @@ impl Principal {
                 .queues()
                 .try_for_each(|queue| self.to(namespace, Permission::Publish, Subject::Queue(queue)))
         };
-        match verb {
-            Verb::CreateQueue(one) => {
+        match op {
+            Op::CreateQueue(one) => {
                 manage(&one.name).and_then(|()| routes(&one.routes)).and_then(|()| forward(&one.forward))
             }
-            Verb::UpdateQueue(one) => manage(&one.name).and_then(|()| routes(&one.routes)),
-            Verb::DeleteQueue(one) => manage(&one.name),
-            Verb::Purge(one) => manage(&one.name),
-            Verb::CreateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
-            Verb::UpdateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
-            Verb::DeleteSub(one) => manage(&one.queue),
-            Verb::Pause(one) => manage(&one.queue),
-            Verb::Seek(one) => manage(&one.queue),
-            Verb::Reschedule(one) => manage(&one.queue),
-            Verb::Unpark(one) => self.to(namespace, Permission::Redrive, Subject::Queue(&one.queue)),
-            Verb::OpenProducer(_) => self.to(namespace, Permission::Publish, Subject::Some),
-            Verb::Publish(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
-            Verb::Attach(one) => self.to(namespace, Permission::Consume, Subject::Queue(&one.queue)),
-            Verb::Transact(one) => self.permit_transaction(namespace, one),
-            Verb::PutUser(one) => self.permit(namespace, Need::Self_(&one.name)),
+            Op::UpdateQueue(one) => manage(&one.name).and_then(|()| routes(&one.routes)),
+            Op::DeleteQueue(one) => manage(&one.name),
+            Op::Purge(one) => manage(&one.name),
+            Op::CreateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
+            Op::UpdateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
+            Op::DeleteSub(one) => manage(&one.queue),
+            Op::Pause(one) => manage(&one.queue),
+            Op::Seek(one) => manage(&one.queue),
+            Op::Reschedule(one) => manage(&one.queue),
+            Op::Unpark(one) => self.to(namespace, Permission::Redrive, Subject::Queue(&one.queue)),
+            Op::OpenProducer(_) => self.to(namespace, Permission::Publish, Subject::Some),
+            Op::Publish(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
+            Op::Attach(one) => self.to(namespace, Permission::Consume, Subject::Queue(&one.queue)),
+            Op::Transact(one) => self.permit_transaction(namespace, one),
+            Op::PutUser(one) => self.permit(namespace, Need::Self_(&one.name)),
             // They name a session that only its own stream knows, and that was permitted when it was opened.
-            Verb::CloseProducer(_) | Verb::Credit(_) | Verb::Detach(_) | Verb::Settle(_) => Ok(()),
+            Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => Ok(()),
             // No client asks for the others.
-            Verb::PutNamespace(_)
-            | Verb::Note(_)
-            | Verb::Tick(_)
-            | Verb::GiveNodeIds(_)
-            | Verb::BeginEpoch(_)
-            | Verb::RaiseVersion(_) => self.permit(namespace, Need::Admin),
+            Op::PutNamespace(_)
+            | Op::RecordAudit(_)
+            | Op::Tick(_)
+            | Op::GiveNodeIds(_)
+            | Op::BeginEpoch(_)
+            | Op::RaiseVersion(_) => self.permit(namespace, Need::Admin),
         }
     }
 

@@ -82,25 +82,22 @@ fn commands_need_what_they_touch() {
     let routed = |lengths: &[u32], messages: &Bytes| {
         let publish =
             PublishTo { lengths: lengths.to_vec(), messages: messages.clone(), ..PublishTo::default() };
-        Verb::Transact(Transact { publish: vec![publish], ..Transact::default() })
+        Op::Transact(Transact { publish: vec![publish], ..Transact::default() })
     };
     let create = |routes: &[&str]| {
         let routes = routes.iter().map(|route| (*route).to_owned()).collect();
-        Verb::CreateQueue(CreateQueue { name: "mine".into(), routes, ..CreateQueue::default() })
+        Op::CreateQueue(CreateQueue { name: "mine".into(), routes, ..CreateQueue::default() })
     };
     let forward = |to: &str| {
         let forward = Forward { expired: to.into(), ..Forward::default() };
-        Verb::UpdateSub(UpdateSub { queue: "mine".into(), forward, ..UpdateSub::default() })
+        Op::UpdateSub(UpdateSub { queue: "mine".into(), forward, ..UpdateSub::default() })
     };
     let put = |key: &str| {
-        Verb::Transact(Transact {
-            put: vec![Put { key: key.into(), ..Put::default() }],
-            ..Transact::default()
-        })
+        Op::Transact(Transact { put: vec![Put { key: key.into(), ..Put::default() }], ..Transact::default() })
     };
     let cancel = |queue: &str| {
         let cancel = vec![Cancel { queue: queue.into(), position: 1, ..Cancel::default() }];
-        Verb::Transact(Transact { cancel, ..Transact::default() })
+        Op::Transact(Transact { cancel, ..Transact::default() })
     };
     let ada = user(
         Proof::Password,
@@ -124,13 +121,13 @@ fn commands_need_what_they_touch() {
         (cancel("dead"), false),
         (put("k"), true),
         (put("l"), false),
-        (Verb::Unpark(Unpark { queue: "mine".into(), ..Unpark::default() }), false),
-        (Verb::PutUser(PutUser { name: "ada".into(), ..PutUser::default() }), true),
-        (Verb::PutUser(PutUser { name: "ben".into(), ..PutUser::default() }), false),
-        (Verb::Tick(Tick {}), false),
+        (Op::Unpark(Unpark { queue: "mine".into(), ..Unpark::default() }), false),
+        (Op::PutUser(PutUser { name: "ada".into(), ..PutUser::default() }), true),
+        (Op::PutUser(PutUser { name: "ben".into(), ..PutUser::default() }), false),
+        (Op::Tick(Tick {}), false),
     ];
-    for (verb, expected) in cases {
-        assert_eq!(ada.permit_command("shop", &verb).is_ok(), expected, "{verb:?}");
-        assert!(Principal::Anyone.permit_command("shop", &verb).is_ok());
+    for (op, expected) in cases {
+        assert_eq!(ada.permit_command("shop", &op).is_ok(), expected, "{op:?}");
+        assert!(Principal::Anyone.permit_command("shop", &op).is_ok());
     }
 }

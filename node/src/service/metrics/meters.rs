@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_terms::spread::{Meter, Spread};
+use quorate_terms::histogram::{Histogram, Meter};
 
 use crate::service::reason::Reason;
 
@@ -122,7 +122,7 @@ impl Meters {
     }
 
     /// From the arrival of a batch to its receipt, and from publishing a message to handing it out.
-    pub(super) fn spreads(&self) -> (Spread, Spread) {
+    pub(super) fn spreads(&self) -> (Histogram, Histogram) {
         (self.took.spread(US), self.waited.spread(US))
     }
 }

@@ -21,8 +21,8 @@ impl Service {
         samples.add(&m::RUNTIME_QUEUE, &[], runtime.global_queue_depth() as u64);
         let meters = &self.0.meters;
         let (took, waited) = meters.spreads();
-        samples.push(&m::PUBLISH, &[], Value::Spread(took));
-        samples.push(&m::DELIVERY, &[], Value::Spread(waited));
+        samples.push(&m::PUBLISH, &[], Value::Histogram(took));
+        samples.push(&m::DELIVERY, &[], Value::Histogram(waited));
         samples.add(&m::PUBLISHED, &[], meters.messages());
         samples.add(&m::FAILED_LOGINS, &[], meters.failed_logins());
         let (scheduled, late) = meters.schedules();
@@ -76,10 +76,10 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
     let id = status.shard.to_string();
     figures.into_iter().for_each(|(metric, value)| samples.add(metric, &[&id], value));
     let (of_log, of_replica) = (log.meters(), shard.replica.meters());
-    samples.push(&m::LOG_SYNC, &[], Value::Spread(of_log.synced.spread(US)));
-    samples.push(&m::LOG_GROUP, &[], Value::Spread(of_log.grouped.spread(1.0)));
-    samples.push(&m::APPLY, &[&id], Value::Spread(of_replica.applied.spread(US)));
-    samples.push(&m::ENTRY, &[&id], Value::Spread(of_replica.entries.spread(1.0)));
+    samples.push(&m::LOG_SYNC, &[], Value::Histogram(of_log.synced.spread(US)));
+    samples.push(&m::LOG_GROUP, &[], Value::Histogram(of_log.grouped.spread(1.0)));
+    samples.push(&m::APPLY, &[&id], Value::Histogram(of_replica.applied.spread(US)));
+    samples.push(&m::ENTRY, &[&id], Value::Histogram(of_replica.entries.spread(1.0)));
     let (sent, installed) = of_replica.snapshots();
     samples.add(&m::SNAPSHOTS, &[&id, "sent"], sent);
     samples.add(&m::SNAPSHOTS, &[&id, "installed"], installed);

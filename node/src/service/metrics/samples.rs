@@ -1,6 +1,6 @@
 //! Figures, as they are gathered and kept.
 
-use quorate_terms::spread::Spread;
+use quorate_terms::histogram::Histogram;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ pub enum Value {
     /// A number.
     Number(f64),
     /// How values are spread.
-    Spread(Spread),
+    Histogram(Histogram),
 }
 
 /// Figures as they are gathered.

@@ -14,11 +14,11 @@ use super::watches::{Watch, Watches};
 
 /// News that wait for one consumer's stream. Credit bounds what is assigned; a consumer that lets more than
 /// this gather has stopped reading and loses its stream.
-const NEWS_MAX: usize = 16 * 1024;
+const NOTIFICATIONS_MAX: usize = 16 * 1024;
 
 /// News for one consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum Notification {
     /// It holds these now.
     Assigned(Lease),
     /// It no longer holds these.
@@ -38,7 +38,7 @@ struct Known {
     generation: u64,
     session_timeout: Duration,
     /// The stream that is open; its end is noticed by the receiver's drop.
-    news: Option<mpsc::Sender<News>>,
+    news: Option<mpsc::Sender<Notification>>,
     /// Since when there has been no stream.
     lost_at: Option<Instant>,
     /// It is to be handed nothing until somebody attaches it again.
@@ -56,7 +56,7 @@ pub(super) struct Absent {
 }
 
 impl Known {
-    fn new(generation: u64, session_timeout: Duration, news: Option<mpsc::Sender<News>>) -> Self {
+    fn new(generation: u64, session_timeout: Duration, news: Option<mpsc::Sender<Notification>>) -> Self {
         let lost_at = news.is_none().then(Instant::now);
         let was_here = news.is_some();
         Self { generation, session_timeout, news, lost_at, is_muted: false, was_here }
@@ -78,8 +78,13 @@ impl Hub {
     /// A stream opened for the consumer. It gets every news from now on; the stream of an earlier generation
     /// ends, and so does this one at once if there is a later, or if it came so late that its session was
     /// [muted](Self::mute).
-    pub fn open(&self, consumer: u64, generation: u64, session_timeout: Duration) -> mpsc::Receiver<News> {
-        let (news, receiver) = mpsc::channel(NEWS_MAX);
+    pub fn open(
+        &self,
+        consumer: u64,
+        generation: u64,
+        session_timeout: Duration,
+    ) -> mpsc::Receiver<Notification> {
+        let (news, receiver) = mpsc::channel(NOTIFICATIONS_MAX);
         let mut consumers = self.consumers.lock();
         let is_open = |known: &Known| (known.generation, known.is_muted) <= (generation, false);
         if consumers.get(&consumer).is_none_or(is_open) {
@@ -121,16 +126,16 @@ impl Hub {
                 }
                 return;
             }
-            Effect::Assigned { consumer, lease } => (consumer, News::Assigned(lease)),
-            Effect::Revoked { consumer, lease } => (consumer, News::Revoked(lease)),
-            Effect::Ended { consumer } => (consumer, News::Ended),
+            Effect::Assigned { consumer, lease } => (consumer, Notification::Assigned(lease)),
+            Effect::Revoked { consumer, lease } => (consumer, Notification::Revoked(lease)),
+            Effect::Ended { consumer } => (consumer, Notification::Ended),
             Effect::KvChanged { key, .. } => return self.watches.tell(key),
         };
         let mut consumers = self.consumers.lock();
         let Some(known) = consumers.get_mut(&consumer) else { return };
         let full = buggify("node/hub/channel_full");
         let told = known.news.as_ref().is_none_or(|stream| !full && stream.try_send(news).is_ok());
-        if news == News::Ended {
+        if news == Notification::Ended {
             consumers.remove(&consumer);
         } else if !told {
             known.news = None; // it stopped reading: its stream ends, and it may resume

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::shards::proposal::{LeaderTime, Proposer};
 
-pub use hub::{Hub, News};
+pub use hub::{Hub, Notification};
 
 /// How late effects are carried on when a simulation wants them late.
 const LATE: std::time::Duration = std::time::Duration::from_millis(20);

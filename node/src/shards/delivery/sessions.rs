@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_machine::command::{Away, Credit, Detach, Verb};
+use quorate_machine::command::{Away, Credit, Detach, Op};
 use quorate_raft::{Leadership, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::watch;
@@ -44,11 +44,11 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
             let muted = hub.mute(Instant::now(), MUTE_AFTER).into_iter().map(|one| {
                 let away = if one.was_here { Away::Lost } else { Away::Unheard }.into();
                 let Absent { consumer, generation, .. } = one;
-                proposer.propose(Verb::Credit(Credit { consumer, generation, credit: 0, away }))
+                proposer.propose(Op::Credit(Credit { consumer, generation, credit: 0, away }))
             });
             drop(join_all(muted).await);
             for Absent { consumer, generation, was_here } in hub.overdue(Instant::now()) {
-                let end = || Verb::Detach(Detach { consumer, generation, died: was_here });
+                let end = || Op::Detach(Detach { consumer, generation, died: was_here });
                 if buggify("node/sessions/end_twice") {
                     let _ = proposer.propose(end()).await;
                 }

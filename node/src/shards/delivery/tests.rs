@@ -7,7 +7,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::hub::Absent;
-use super::{Hub, News};
+use super::{Hub, Notification};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,7 +44,7 @@ fn the_news_of_an_attach_that_comes_late_leaves_its_stream_alone() {
     let mut stream = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 1), true);
     hub.tell(Effect::Assigned { consumer: 1, lease: lease() }, true);
-    assert_eq!(stream.try_recv(), Ok(News::Assigned(lease())));
+    assert_eq!(stream.try_recv(), Ok(Notification::Assigned(lease())));
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
 
@@ -61,7 +61,7 @@ fn a_later_attach_ends_the_stream_before_it_and_no_earlier_stream_replaces_it() 
     let mut second = hub.open(1, 2, TIMEOUT);
     assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
     hub.tell(Effect::Ended { consumer: 1 }, true);
-    assert_eq!(second.try_recv(), Ok(News::Ended));
+    assert_eq!(second.try_recv(), Ok(Notification::Ended));
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::command::{Tick, Verb};
+use quorate_machine::command::{Op, Tick};
 use quorate_raft::Replica;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::watch;
@@ -40,11 +40,11 @@ pub async fn run(
         let wait = Duration::from_millis(tick_at.saturating_sub(time.now_ms())).min(TICK_INTERVAL_MAX);
         if wait.is_zero() || due.is_some() && buggify("node/ticker/early") {
             if buggify("node/ticker/twice") {
-                let _ = proposer.propose(Verb::Tick(Tick {})).await;
+                let _ = proposer.propose(Op::Tick(Tick {})).await;
             }
             // Whatever the answer: the deadline is looked at again.
             let began = tokio::time::Instant::now();
-            let _ = proposer.propose(Verb::Tick(Tick {})).await;
+            let _ = proposer.propose(Op::Tick(Tick {})).await;
             tokio::time::sleep(began.elapsed().clamp(TICK_INTERVAL_MIN, TICK_PAUSE_MAX)).await;
             continue;
         }

@@ -16,9 +16,9 @@ use super::limits::Limits;
 pub type Answer = Result<Outcome, NotDone>;
 
 /// What holds a command's bytes against a bound of the server until it is answered.
-pub type Room = Option<Hold>;
+pub type Permit = Option<Hold>;
 
-/// See [`Room`].
+/// See [`Permit`].
 pub struct Hold {
     _permit: OwnedSemaphorePermit,
     _besides: Option<OwnedSemaphorePermit>,
@@ -61,7 +61,7 @@ pub(super) struct Waiting {
 /// Who waits for the answer to a command.
 pub(super) struct Asker {
     pub(super) answer: oneshot::Sender<Answer>,
-    pub(super) _room: Room,
+    pub(super) _permit: Permit,
 }
 
 /// Gathers the commands of one entry after the other.
@@ -156,22 +156,22 @@ impl Waiting {
 #[cfg(test)]
 mod tests {
     use quorate_machine::FORMAT_VERSION;
-    use quorate_machine::command::{Batch, Publish, Tick, Verb};
+    use quorate_machine::command::{Batch, Op, Publish, Tick};
 
     use super::*;
 
     const ENTRY_BYTES: usize = 10_000;
 
     fn waiting(bytes: usize) -> (Waiting, oneshot::Receiver<Answer>) {
-        let verb = match bytes {
-            0 => Verb::Tick(Tick {}),
-            _ => Verb::Publish(Publish { messages: vec![7; bytes].into(), ..Publish::default() }),
+        let op = match bytes {
+            0 => Op::Tick(Tick {}),
+            _ => Op::Publish(Publish { messages: vec![7; bytes].into(), ..Publish::default() }),
         };
         let (answer, asking) = oneshot::channel();
-        let command = Measured::of(verb).expect("it is short");
+        let command = Measured::of(op).expect("it is short");
         let held = Holding::new(Component::Waiting, bytes);
         let urgency = Urgency::AtOnce;
-        (Waiting { command, urgency, asker: Asker { answer, _room: None }, _held: held }, asking)
+        (Waiting { command, urgency, asker: Asker { answer, _permit: None }, _held: held }, asking)
     }
 
     fn gathering() -> (mpsc::Sender<Waiting>, Gathering) {

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::command::{Batch, Measured, Verb};
+use quorate_machine::command::{Batch, Measured, Op};
 use quorate_machine::reply::Outcome;
 use quorate_raft::{NotDone, Replica};
 use quorate_simpoint::{Bug, Component, Holding, buggify, planted, spend, touched};
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use gather::{Asker, Gathering, Waiting};
 
-pub use gather::{Answer, Hold, Room, Urgency};
+pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
@@ -65,18 +65,18 @@ impl Proposer {
 
     /// Hands a command in and returns once it has its place in the order of commands; waits for room. The
     /// answer comes later, through the returned future.
-    pub async fn submit(&self, command: Measured, urgency: Urgency, room: Room) -> Pending {
+    pub async fn submit(&self, command: Measured, urgency: Urgency, permit: Permit) -> Pending {
         let (answer, receiver) = oneshot::channel();
         // If the proposer has stopped, the sender is dropped here and the pending answer says so.
         let held = Holding::new(Component::Waiting, command.bytes());
-        let asker = Asker { answer, _room: room };
+        let asker = Asker { answer, _permit: permit };
         let _ = self.queue.send(Waiting { command, urgency, asker, _held: held }).await;
         Pending { receiver, deadline: tokio::time::Instant::now() + self.answer_timeout }
     }
 
     /// Submits a command of the node itself and waits for its answer.
-    pub async fn propose(&self, verb: Verb) -> Answer {
-        match Measured::of(verb) {
+    pub async fn propose(&self, op: Op) -> Answer {
+        match Measured::of(op) {
             Ok(command) => self.submit(command, Urgency::AtOnce, None).await.answer().await,
             Err(refusal) => Ok(Err(refusal)),
         }

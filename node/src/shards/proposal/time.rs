@@ -48,7 +48,7 @@ pub const STAMP_AGE_MS_MAX: u64 = 10_000;
 /// A leader's time that is further beyond the last stamp has stepped, or its entries do not get through.
 pub const UNSTAMPED_MS_MAX: u64 = 2 * STAMP_AGE_MS_MAX;
 /// How long a read waits for the stamp of a step, which the ticker sees within a second.
-const STAMP_PATIENCE: Duration = Duration::from_secs(2);
+const STAMP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time is drawn towards the wall clock by one part in so many.
 const SLEW: u64 = 10;
 /// How often those who do not stamp look at the stamps of the leader.
@@ -67,15 +67,15 @@ pub struct LeaderTime {
     leadership: watch::Receiver<Leadership>,
     /// From here on monotonic time is counted.
     begun: Instant,
-    reckoning: Mutex<Reckoning>,
+    leader_clock: Mutex<LeaderClock>,
 }
 
 impl LeaderTime {
     /// The time of the replica's shard.
     pub fn new(replica: Replica, clock: Arc<dyn Clock>) -> Self {
         let leadership = replica.leadership();
-        let reckoning = Mutex::new(Reckoning::default());
-        Self { replica, clock, leadership, begun: Instant::now(), reckoning }
+        let leader_clock = Mutex::new(LeaderClock::default());
+        Self { replica, clock, leadership, begun: Instant::now(), leader_clock }
     }
 
     /// Milliseconds since 1970 by replicated time, if an entry were applied now.
@@ -87,15 +87,17 @@ impl LeaderTime {
         let at = self.elapsed();
         let leadership = self.leadership.borrow().clone();
         let seen = self.seen();
-        let mut reckoning = self.reckoning.lock();
-        reckoning.see(seen, leadership.term, at);
-        let before = reckoning.led_term();
+        let mut leader_clock = self.leader_clock.lock();
+        leader_clock.see(seen, leadership.term, at);
+        let before = leader_clock.led_term();
         let agreed = || match planted(Bug::OwnClockBelieved) {
             true => AgreedTime { wall_ms, unheard: 0 },
             false => self.replica.agreed_time(),
         };
-        let now_ms = reckoning.time_ms(leadership.mine.then_some(leadership.term), wall_ms, agreed, at);
-        if before != reckoning.led_term() && leadership.mine && now_ms.abs_diff(wall_ms) > DIFFERENCE_TOLD_MS
+        let now_ms = leader_clock.time_ms(leadership.mine.then_some(leadership.term), wall_ms, agreed, at);
+        if before != leader_clock.led_term()
+            && leadership.mine
+            && now_ms.abs_diff(wall_ms) > DIFFERENCE_TOLD_MS
         {
             tracing::warn!(
                 now_ms,
@@ -109,8 +111,8 @@ impl LeaderTime {
     /// The same if this process leads, or has applied a stamp of a term under way.
     pub fn known_ms(&self) -> Option<u64> {
         let now_ms = self.now_ms();
-        let reckoning = self.reckoning.lock();
-        (reckoning.knows || reckoning.leading.is_some()).then_some(now_ms)
+        let leader_clock = self.leader_clock.lock();
+        (leader_clock.knows || leader_clock.leading.is_some()).then_some(now_ms)
     }
 
     /// The time for a request that may have arrived before this node leads. A process that does not know the
@@ -138,7 +140,7 @@ impl LeaderTime {
     /// Returns when the last stamp is recent, or when the next one is overdue.
     pub async fn stamped(&self) {
         while self.now_ms().saturating_sub(self.last_stamp_ms()) > UNSTAMPED_MS_MAX
-            && self.reckoning.lock().awaits_stamp(self.elapsed())
+            && self.leader_clock.lock().awaits_stamp(self.elapsed())
         {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
@@ -149,7 +151,7 @@ impl LeaderTime {
         loop {
             let seen = self.seen();
             let term = self.leadership.borrow().term;
-            self.reckoning.lock().see(seen, term, self.elapsed());
+            self.leader_clock.lock().see(seen, term, self.elapsed());
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }
@@ -173,7 +175,7 @@ struct Seen {
 
 /// The rule, without a clock.
 #[derive(Debug, Default)]
-struct Reckoning {
+struct LeaderClock {
     /// The latest stamp that was applied, and when it was seen first.
     stamp_ms: u64,
     seen_at: Duration,
@@ -201,7 +203,7 @@ struct Leading {
     unheard: usize,
 }
 
-impl Reckoning {
+impl LeaderClock {
     /// Takes in what was applied, in the term that is under way.
     fn see(&mut self, seen: Seen, term: u64, at: Duration) {
         if seen.stamp_ms > self.stamp_ms {
@@ -261,9 +263,9 @@ impl Reckoning {
         self.least_us.saturating_add(passed - passed / SLEW)
     }
 
-    /// All reads share one [`STAMP_PATIENCE`]: after it, a cluster that cannot write is read without delay.
+    /// All reads share one [`STAMP_TIMEOUT`]: after it, a cluster that cannot write is read without delay.
     fn awaits_stamp(&mut self, at: Duration) -> bool {
-        at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_PATIENCE
+        at.saturating_sub(*self.awaited_at.get_or_insert(at)) < STAMP_TIMEOUT
     }
 
     fn led_term(&self) -> Option<u64> {
@@ -308,7 +310,7 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    impl Reckoning {
+    impl LeaderClock {
         /// Where all clocks show the same.
         fn now_ms(&mut self, leads_in: Option<u64>, wall_ms: u64, at: Duration) -> u64 {
             self.time_ms(leads_in, wall_ms, || AgreedTime { wall_ms, unheard: 0 }, at)
@@ -317,9 +319,9 @@ mod tests {
 
     #[test]
     fn a_first_leader_steps_as_far_as_a_majority_and_again_only_for_a_voter_that_is_new() {
-        let mut reckoning = Reckoning::default();
+        let mut leader_clock = LeaderClock::default();
         let mut with = |wall_ms, unheard| {
-            reckoning.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
+            leader_clock.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
         };
         assert_eq!(with(THEN - DAY, 2), THEN - DAY);
         assert_eq!(with(THEN + DAY, 2), THEN - DAY, "clocks that jump");
@@ -329,30 +331,30 @@ mod tests {
 
     /// A process that has followed, in term 1, a leader that stamped `THEN` ten seconds after the process
     /// began.
-    fn follower() -> Reckoning {
-        let mut reckoning = Reckoning::default();
-        reckoning.see(Seen { stamp_ms: THEN - 10_000, term: 1 }, 1, s(0));
-        reckoning.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(10));
-        reckoning
+    fn follower() -> LeaderClock {
+        let mut leader_clock = LeaderClock::default();
+        leader_clock.see(Seen { stamp_ms: THEN - 10_000, term: 1 }, 1, s(0));
+        leader_clock.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(10));
+        leader_clock
     }
 
     #[test]
     fn a_new_leader_goes_on_whatever_its_clock_says() {
         for wall_ms in [0, THEN - DAY, THEN, THEN + HOUR, u64::MAX] {
-            let mut reckoning = follower();
-            assert_eq!(reckoning.now_ms(Some(2), wall_ms, s(13)), THEN + 3000, "the gap has passed, too");
+            let mut leader_clock = follower();
+            assert_eq!(leader_clock.now_ms(Some(2), wall_ms, s(13)), THEN + 3000, "the gap has passed, too");
         }
     }
 
     #[test]
     fn a_running_leader_is_drawn_to_its_clock_and_never_jumps_or_stands_still() {
         let run = |wall_ms: &dyn Fn(u64) -> u64| {
-            let mut reckoning = follower();
-            reckoning.now_ms(Some(2), wall_ms(0), s(10));
+            let mut leader_clock = follower();
+            leader_clock.now_ms(Some(2), wall_ms(0), s(10));
             let mut now = THEN;
             for tick in 1..=10_000 {
                 let at = s(10) + Duration::from_millis(tick * 10);
-                let next = reckoning.now_ms(Some(2), wall_ms(tick * 10), at);
+                let next = leader_clock.now_ms(Some(2), wall_ms(tick * 10), at);
                 assert!((9..=11).contains(&(next - now)), "{now} to {next}");
                 now = next;
             }
@@ -368,47 +370,47 @@ mod tests {
 
     #[test]
     fn calls_in_a_row_are_drawn_as_far_as_one() {
-        let mut reckoning = follower();
-        reckoning.now_ms(Some(2), THEN + HOUR, s(10));
+        let mut leader_clock = follower();
+        leader_clock.now_ms(Some(2), THEN + HOUR, s(10));
         for micros in 1..=1_000_000 {
-            reckoning.now_ms(Some(2), THEN + HOUR, s(10) + Duration::from_micros(micros));
+            leader_clock.now_ms(Some(2), THEN + HOUR, s(10) + Duration::from_micros(micros));
         }
-        assert_eq!(reckoning.now_ms(Some(2), THEN + HOUR, s(11)), THEN + 1100);
+        assert_eq!(leader_clock.now_ms(Some(2), THEN + HOUR, s(11)), THEN + 1100);
     }
 
     #[test]
     fn the_first_leader_after_an_outage_or_of_a_new_cluster_takes_its_clock() {
-        let mut reckoning = Reckoning::default();
-        assert_eq!(reckoning.now_ms(Some(1), THEN, s(1)), THEN);
+        let mut leader_clock = LeaderClock::default();
+        assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
         // Entries of before the outage are applied when the new leader's first is: they say nothing.
-        let mut reckoning = Reckoning::default();
-        reckoning.see(Seen { stamp_ms: THEN - 1000, term: 4 }, 5, s(0));
-        reckoning.see(Seen { stamp_ms: THEN, term: 4 }, 6, s(1));
-        reckoning.see(Seen { stamp_ms: THEN, term: 6 }, 6, s(2));
-        assert_eq!(reckoning.now_ms(Some(6), THEN + 3 * DAY, s(2)), THEN + 3 * DAY);
+        let mut leader_clock = LeaderClock::default();
+        leader_clock.see(Seen { stamp_ms: THEN - 1000, term: 4 }, 5, s(0));
+        leader_clock.see(Seen { stamp_ms: THEN, term: 4 }, 6, s(1));
+        leader_clock.see(Seen { stamp_ms: THEN, term: 6 }, 6, s(2));
+        assert_eq!(leader_clock.now_ms(Some(6), THEN + 3 * DAY, s(2)), THEN + 3 * DAY);
         // A clock that is behind is not followed: replicated time does not go back.
-        let mut reckoning = Reckoning::default();
-        reckoning.see(Seen { stamp_ms: THEN, term: 4 }, 5, s(0));
-        assert_eq!(reckoning.now_ms(Some(5), THEN - DAY, s(2)), THEN + 2000);
+        let mut leader_clock = LeaderClock::default();
+        leader_clock.see(Seen { stamp_ms: THEN, term: 4 }, 5, s(0));
+        assert_eq!(leader_clock.now_ms(Some(5), THEN - DAY, s(2)), THEN + 2000);
     }
 
     #[test]
     fn who_has_led_and_leads_again_does_not_ask_its_clock_again() {
-        let mut reckoning = Reckoning::default();
-        reckoning.see(Seen { stamp_ms: 0, term: 1 }, 1, s(0));
-        assert_eq!(reckoning.now_ms(Some(1), THEN, s(1)), THEN);
-        reckoning.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(1));
-        assert_eq!(reckoning.now_ms(None, THEN + DAY, s(2)), THEN + 1000);
-        assert_eq!(reckoning.now_ms(Some(3), THEN + DAY, s(4)), THEN + 3000);
+        let mut leader_clock = LeaderClock::default();
+        leader_clock.see(Seen { stamp_ms: 0, term: 1 }, 1, s(0));
+        assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
+        leader_clock.see(Seen { stamp_ms: THEN, term: 1 }, 1, s(1));
+        assert_eq!(leader_clock.now_ms(None, THEN + DAY, s(2)), THEN + 1000);
+        assert_eq!(leader_clock.now_ms(Some(3), THEN + DAY, s(4)), THEN + 3000);
     }
 
     #[test]
     fn a_later_stamp_that_is_applied_late_counts() {
-        let mut reckoning = follower();
-        assert_eq!(reckoning.now_ms(Some(2), THEN, s(10)), THEN);
-        reckoning.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
-        assert_eq!(reckoning.now_ms(Some(2), THEN, s(11)), THEN + 5000);
-        assert_eq!(reckoning.now_ms(Some(2), THEN, s(12)), THEN + 5900);
+        let mut leader_clock = follower();
+        assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
+        leader_clock.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
+        assert_eq!(leader_clock.now_ms(Some(2), THEN, s(11)), THEN + 5000);
+        assert_eq!(leader_clock.now_ms(Some(2), THEN, s(12)), THEN + 5900);
     }
 
     /// A leader whose time runs at `percent`, stamps now and then, and falls silent; a follower whom the
@@ -425,14 +427,14 @@ mod tests {
             at_ms += 1 + draw(longest_ms);
         }
         let last_ms = stamps.last().unwrap().0;
-        let mut reckoning = Reckoning::default();
+        let mut leader_clock = LeaderClock::default();
         let now_ms = silent_ms + late_ms + 1200 + draw(400);
         for look_ms in (0..now_ms).step_by(usize::try_from(LOOK_INTERVAL.as_millis()).unwrap()) {
             let applied = stamps.iter().filter(|(_, applied_ms)| *applied_ms <= look_ms);
             let stamp_ms = applied.map(|(at_ms, _)| by_leader(*at_ms)).max().unwrap_or_default();
-            reckoning.see(Seen { stamp_ms, term: 1 }, 1, Duration::from_millis(look_ms));
+            leader_clock.see(Seen { stamp_ms, term: 1 }, 1, Duration::from_millis(look_ms));
         }
-        let found = reckoning.now_ms(Some(2), by_leader(now_ms), Duration::from_millis(now_ms));
+        let found = leader_clock.now_ms(Some(2), by_leader(now_ms), Duration::from_millis(now_ms));
         (found as i64 - by_leader(now_ms) as i64, now_ms - last_ms)
     }
 
@@ -462,26 +464,26 @@ mod tests {
 
     #[test]
     fn a_stamp_that_gets_here_late_does_not_set_time_back() {
-        let mut reckoning = follower();
+        let mut leader_clock = follower();
         // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
-        reckoning.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));
-        assert_eq!(reckoning.now_ms(Some(2), THEN, s(15)), THEN + 4500);
+        leader_clock.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));
+        assert_eq!(leader_clock.now_ms(Some(2), THEN, s(15)), THEN + 4500);
     }
 
     #[test]
     fn reads_wait_only_once_for_a_stamp_that_does_not_come() {
-        let mut reckoning = follower();
-        assert_eq!([40, 41, 42, 90].map(|at| reckoning.awaits_stamp(s(at))), [true, true, false, false]);
-        reckoning.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));
-        assert!(reckoning.awaits_stamp(s(200)), "the next one is waited for again");
+        let mut leader_clock = follower();
+        assert_eq!([40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))), [true, true, false, false]);
+        leader_clock.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));
+        assert!(leader_clock.awaits_stamp(s(200)), "the next one is waited for again");
     }
 
     #[test]
     fn absurd_figures_do_no_harm() {
-        let mut reckoning = Reckoning::default();
-        reckoning.see(Seen { stamp_ms: u64::MAX, term: u64::MAX }, 0, s(5));
-        reckoning.now_ms(Some(1), u64::MAX, s(1));
-        reckoning.now_ms(Some(1), 0, Duration::MAX);
-        reckoning.now_ms(None, 0, s(0));
+        let mut leader_clock = LeaderClock::default();
+        leader_clock.see(Seen { stamp_ms: u64::MAX, term: u64::MAX }, 0, s(5));
+        leader_clock.now_ms(Some(1), u64::MAX, s(1));
+        leader_clock.now_ms(Some(1), 0, Duration::MAX);
+        leader_clock.now_ms(None, 0, s(0));
     }
 }

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorate_machine::command::{Batch, CreateQueue, Verb};
+use quorate_machine::command::{Batch, CreateQueue, Op};
 use quorate_machine::store::Store as _;
 
 use super::*;
@@ -16,7 +16,7 @@ fn backup(stray: bool) -> Vec<u8> {
         let shard = log.shard(0).unwrap();
         let state = State::open(&dir, &shard, StateOptions::default(), &runner(true)).unwrap();
         shard.append(vec![record(1, 0, 1)], Box::new(drop)).unwrap();
-        let create = Verb::CreateQueue(CreateQueue { name: "q".into(), ..CreateQueue::default() });
+        let create = Op::CreateQueue(CreateQueue { name: "q".into(), ..CreateQueue::default() });
         {
             let mut writer = state.write();
             quorate_machine::apply(&mut writer, &Batch::new(77, vec![create.into()]).encode()).unwrap();

@@ -12,12 +12,12 @@ use parking_lot::RwLock;
 use quorate_simpoint::{Bug, planted};
 
 use super::batch::Buffer;
+use super::free_space::LogSpace;
 use super::live::Live;
-use super::room::LogRoom;
 use super::segment::{BLOCK, Cache, Segment};
 use crate::error::Error;
 use crate::map::Failure;
-use crate::stretch::is_full;
+use crate::preallocate::is_full;
 
 /// A segment gets one part in so many of what the log holds.
 const PARTS: u64 = 8;
@@ -64,7 +64,7 @@ impl SegmentSize {
 pub(crate) struct Files {
     pub dir: PathBuf,
     pub live: Arc<RwLock<Live>>,
-    pub room: Arc<LogRoom>,
+    pub room: Arc<LogSpace>,
     /// Segments without anything that is needed.
     pub free: Vec<Arc<Segment>>,
     /// The highest number of a file.
@@ -80,7 +80,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Without any segment.
-    pub fn new(dir: PathBuf, live: Arc<RwLock<Live>>, room: Arc<LogRoom>, size: SegmentSize) -> Files {
+    pub fn new(dir: PathBuf, live: Arc<RwLock<Live>>, room: Arc<LogSpace>, size: SegmentSize) -> Files {
         Files { dir, live, room, size, free: Vec::new(), named: 0, torn: None, steady_bytes: 0, lacking: 0 }
     }
 

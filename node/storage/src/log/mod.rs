@@ -13,6 +13,7 @@
 mod batch;
 mod claim;
 mod files;
+mod free_space;
 mod head;
 mod index;
 mod job;
@@ -23,7 +24,6 @@ mod pages;
 mod read;
 pub mod record;
 mod recover;
-mod room;
 mod segment;
 mod shard;
 mod shared;
@@ -36,9 +36,9 @@ mod writer;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
-mod reuse_tests;
+mod free_space_tests;
 #[cfg(test)]
-mod room_tests;
+mod reuse_tests;
 #[cfg(test)]
 mod summary_tests;
 #[cfg(test)]
@@ -61,9 +61,9 @@ use crate::disk::{DiskRunner, Running};
 use crate::error::Error;
 use crate::identity::Identity;
 use files::Files;
+use free_space::LogSpace;
 use job::Job;
 use recover::{Recovered, Shelf};
-use room::LogRoom;
 use shared::{Core, Shard};
 use writer::Writer;
 
@@ -98,7 +98,7 @@ impl Log {
         if identity.voted && live.last().is_none() {
             return Err(amnesia("log/ has no batch"));
         }
-        let room = Arc::new(LogRoom::new(path.clone(), options.max_bytes, runner));
+        let room = Arc::new(LogSpace::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
         let empty = Files::new(path, Arc::clone(&live), Arc::clone(&room), options.segment);
         let files = Files { free, named, torn, steady_bytes: options.steady_bytes, ..empty };
@@ -142,8 +142,8 @@ impl Log {
 
     /// From now on what finds no room fails with [`Error::Closed`] instead of waiting for some: the node is
     /// about to stop.
-    pub fn lose_patience(&self) {
-        self.core.room.patience.lose();
+    pub fn stop_waiting_for_space(&self) {
+        self.core.room.retry.lose();
     }
 
     /// Writes what was asked for before, then stops. Calls after it fail with [`Error::Closed`]. The files

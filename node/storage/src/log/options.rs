@@ -25,7 +25,7 @@ pub struct LogOptions {
     /// Encoded bytes that may be on their way to the disk before [`ShardLog::ready`](super::ShardLog::ready)
     /// holds callers back: what a disk that hangs costs in memory.
     pub queue_bytes: u64,
-    /// Bytes of the volume that [`ShardLog::room`](super::ShardLog::room) keeps for what makes room.
+    /// Bytes of the volume that [`ShardLog::free_space`](super::ShardLog::room) keeps for what makes room.
     pub reserve_bytes: u64,
     /// Called once when the log must stop.
     pub on_fatal: OnFatal,

@@ -16,7 +16,7 @@ const ATTEMPTS: usize = 64;
 /// Records that lie closer together than this are read at once.
 const GAP_BYTES_MAX: u64 = 2 * BLOCK;
 /// So many bytes at most, or one record.
-const STRETCH_BYTES_MAX: u64 = 1 << 20;
+const PREALLOCATION_BYTES_MAX: u64 = 1 << 20;
 
 /// The records of `[from, to)`; see [`ShardLog::read`](super::ShardLog::read).
 pub(crate) fn records(
@@ -109,14 +109,14 @@ fn stored_records(
 ) -> Result<Option<Vec<Record>>, Error> {
     let mut records = Vec::with_capacity(places.len());
     while let Some(first) = places.first() {
-        let (stretch, rest) = places.split_at(stretch(places));
+        let (preallocation, rest) = places.split_at(preallocation(places));
         let Some(segment) = core.live.read().get(first.segment).cloned() else { return Ok(None) };
         let start = u64::from(first.at);
-        let end = stretch.last().map_or(start, |last| u64::from(last.at) + u64::from(last.bytes));
+        let end = preallocation.last().map_or(start, |last| u64::from(last.at) + u64::from(last.bytes));
         let index = from + records.len() as u64;
         let read = || {
             let bytes = Bytes::from(segment.read(start, (end - start) as usize)?);
-            decode(shard, index, &bytes, stretch)
+            decode(shard, index, &bytes, preallocation)
         };
         let found = read().or_else(|error| {
             // It may be the page cache that has it wrong.
@@ -131,11 +131,11 @@ fn stored_records(
 }
 
 /// How many of the records are read at once.
-fn stretch(places: &[Place]) -> usize {
+fn preallocation(places: &[Place]) -> usize {
     let end = |place: &Place| u64::from(place.at) + u64::from(place.bytes);
     let goes_on = |pair: &[Place]| {
         let close = u64::from(pair[1].at).checked_sub(end(&pair[0])).is_some_and(|gap| gap <= GAP_BYTES_MAX);
-        let short = end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= STRETCH_BYTES_MAX;
+        let short = end(&pair[1]).saturating_sub(u64::from(places[0].at)) <= PREALLOCATION_BYTES_MAX;
         pair[0].segment == pair[1].segment && close && short
     };
     1 + places.windows(2).take_while(|pair| goes_on(pair)).count()

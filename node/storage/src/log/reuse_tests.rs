@@ -91,7 +91,7 @@ fn a_segment_loses_its_first_batch_before_it_is_used_again() {
     used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size) = (tmp.path().to_owned(), SegmentSize::of(0));
-    let room = Arc::new(LogRoom::new(dir.clone(), ALL, &runner));
+    let room = Arc::new(LogSpace::new(dir.clone(), ALL, &runner));
     let mut files = Files { free: vec![used], named: 1, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(BLOCK, 0, true).is_ok());
     assert_eq!(fs::read(tmp.path().join("segment-1")).unwrap()[..64], [0; 64]);
@@ -103,12 +103,12 @@ fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
     let short = |number| Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES).unwrap());
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=3).map(short).collect());
-    let room = Arc::new(LogRoom::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
+    let room = Arc::new(LogSpace::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
     let mut files = Files { free, named: 3, ..Files::new(dir, Arc::default(), room, size) };
     assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
     assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
 
-    files.room = Arc::new(LogRoom::new(files.dir.clone(), 0, &runner));
+    files.room = Arc::new(LogSpace::new(files.dir.clone(), 0, &runner));
     assert!(files.place(3 * SEGMENT_BYTES, 0, false).is_err());
     assert_eq!(files.free.len(), 1, "one stays for a purge");
 }
@@ -119,7 +119,7 @@ fn long_batches_share_a_segment_where_there_is_ample_room() {
     for (max_bytes, batches) in [(ALL, 4), (20 * LONG, 1)] {
         let tmp = tempfile::tempdir().unwrap();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let room = Arc::new(LogRoom::new(tmp.path().to_owned(), max_bytes, &runner));
+        let room = Arc::new(LogSpace::new(tmp.path().to_owned(), max_bytes, &runner));
         let mut files = Files::new(tmp.path().to_owned(), Arc::default(), room, SegmentSize::of(0));
         assert!(files.place(LONG, 0, false).is_ok());
         assert_eq!(files.live.read().bytes() / LONG, batches);

@@ -17,7 +17,7 @@ use quorate_simpoint::{Bug, planted};
 use twox_hash::XxHash3_64;
 
 use crate::error::Error;
-use crate::stretch::reserve;
+use crate::preallocate::reserve;
 
 /// A batch begins at a multiple of so many bytes, and nothing is ever written again in a block that another
 /// batch has a part of: a write that is torn spoils nobody else's bytes.

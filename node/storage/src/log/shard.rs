@@ -13,7 +13,7 @@ use super::shared::{Core, Meters, Shard};
 use super::types::{LogId, Record, ShardId, Vote};
 use crate::disk::Volume;
 use crate::error::Error;
-use crate::space::{Quota, Room};
+use crate::space::{FreeSpace, Quota};
 
 /// The longest record, with its header.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
@@ -80,7 +80,7 @@ impl ShardLog {
 
     /// How much room the log has, for all shards of the node together, as of the last
     /// [`look`](ShardLog::look).
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> FreeSpace {
         self.core.room.room(self.queued_bytes(), self.core.options.reserve_bytes)
     }
 

@@ -6,22 +6,22 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use quorate_terms::spread::Meter;
+use quorate_terms::histogram::Meter;
 use tokio::sync::watch;
 
+use super::free_space::LogSpace;
 use super::head::Head;
 use super::live::Live;
 use super::memory::Memory;
 use super::options::LogOptions;
 use super::recover::Shelf;
-use super::room::LogRoom;
 use super::types::ShardId;
 use crate::error::Error;
 
 /// Of all shards.
 pub(crate) struct Core {
     pub live: Arc<RwLock<Live>>,
-    pub room: Arc<LogRoom>,
+    pub room: Arc<LogSpace>,
     pub options: LogOptions,
     /// Keeps others from opening the log while anybody has it.
     pub _lock: File,

@@ -240,7 +240,7 @@ impl Writer {
         self.buffer.shrink();
         self.unsummed += work.records.len() as u64;
         self.chain = Chain { number: self.chain.number + 1, prev: checksum, ..self.chain };
-        self.core.room.patience.relieved(&self.files.dir);
+        self.core.room.retry.relieved(&self.files.dir);
         let mut written: BTreeMap<ShardId, Vec<(LogId, Place)>> = BTreeMap::new();
         for ((offset, (shard, checksum)), (_, record)) in places.iter().zip(&work.of).zip(&work.records) {
             let (at, bytes) = (at as u32 + *offset as u32, record::encoded_bytes(record) as u32);

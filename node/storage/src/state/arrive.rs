@@ -133,7 +133,7 @@ impl Flusher {
                 Failure::Full | Failure::DiskFull if at_the_end => {
                     self.core.map().recover(Failure::DiskFull, &*self.runner, || ()).await?;
                 }
-                failure => return Err(self.no_room(fresh, failure)),
+                failure => return Err(self.no_space(fresh, failure)),
             }
         }
         Ok(())
@@ -141,11 +141,11 @@ impl Flusher {
 
     /// A snapshot that finds no room is given up, since it can be sent again. A disk that fails ends the
     /// state.
-    fn no_room(&self, fresh: &Fresh, failure: Failure) -> Error {
+    fn no_space(&self, fresh: &Fresh, failure: Failure) -> Error {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,
             Failure::Fatal(error) => self.fail(error),
-            Failure::Full | Failure::DiskFull => fresh.no_room(self.core.shard),
+            Failure::Full | Failure::DiskFull => fresh.no_space(self.core.shard),
         }
     }
 }

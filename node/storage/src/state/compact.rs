@@ -42,21 +42,21 @@ impl Flusher {
         // The copy must not take what the log keeps for settles.
         let needed = old.quota(0).used_bytes;
         let free = old.look().free_bytes.saturating_sub(self.core.log.reserve_bytes());
-        let no_room = || {
+        let no_space = || {
             refused(format!("the copy takes about {needed} bytes, and its disk has {free} above the reserve"))
         };
         if needed > free {
-            return Err(no_room());
+            return Err(no_space());
         }
         let mut fresh = Fresh::begin(&self.core, 0, 0)?;
         if let Err(error) = self.copy(&old, &mut fresh).await {
             fresh.discard();
-            return Err(if matches!(error, Error::NoRoomForSnapshot { .. }) { no_room() } else { error });
+            return Err(if matches!(error, Error::NoSpaceForSnapshot { .. }) { no_space() } else { error });
         }
         let (map, _) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
         self.core.levels.write().map = Arc::new(map);
-        if old.has_lost_patience() {
-            self.core.map().lose_patience();
+        if old.has_timed_out() {
+            self.core.map().stop_waiting_for_space();
         }
         self.remove_former();
         Ok(())
@@ -80,7 +80,7 @@ impl Flusher {
         // A transaction needs room for all that it adds, so in a small map it is a small one.
         let bytes_max = GROUP_BYTES.min(old.quota(0).limit_bytes / 32);
         let mut after = Vec::new();
-        while !old.has_lost_patience() {
+        while !old.has_timed_out() {
             let mut group = Vec::new();
             let bytes = old.walk(part.of(old), &mut after, bytes_max, |key, value| {
                 if part == Part::Rows {

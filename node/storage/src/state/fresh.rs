@@ -45,7 +45,7 @@ impl Fresh {
         let path = PathBuf::from(format!("{}.new", core.dir.state_path(core.shard, generation).display()));
         let free_bytes = core.map().disk_free_bytes().min(core.options.map.max_bytes);
         if bytes > free_bytes {
-            return Err(Error::NoRoomForSnapshot {
+            return Err(Error::NoSpaceForSnapshot {
                 shard: core.shard,
                 path,
                 needed_bytes: bytes,
@@ -57,9 +57,9 @@ impl Fresh {
     }
 
     /// What is said of a snapshot that met the end of the room on its way.
-    pub fn no_room(&self, shard: ShardId) -> Error {
+    pub fn no_space(&self, shard: ShardId) -> Error {
         let quota = self.map.quota(0);
-        Error::NoRoomForSnapshot {
+        Error::NoSpaceForSnapshot {
             shard,
             path: self.map.path().to_owned(),
             needed_bytes: self.announced_bytes.saturating_sub(quota.used_bytes),

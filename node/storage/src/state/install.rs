@@ -22,7 +22,7 @@ impl State {
     /// arriving. The state stays as it is until [`Arrived::install`].
     ///
     /// # Errors
-    /// [`Error::NoRoomForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state stopped.
+    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotWaits`], [`Error::Disk`], or why the state stopped.
     pub async fn install(&self, bytes: u64) -> Result<Installer, Error> {
         let number = self.core.arrivals.fetch_add(1, Ordering::Relaxed);
         Installer::new(self.clone(), number, bytes).await
@@ -64,7 +64,7 @@ impl Installer {
     ///
     /// # Errors
     /// [`Error::BadChunk`] if it is damaged or its keys do not follow those before,
-    /// [`Error::NoRoomForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The installer is
+    /// [`Error::NoSpaceForSnapshot`], [`Error::SnapshotReplaced`], or why the state stopped. The installer is
     /// of no use then.
     pub async fn chunk(&mut self, bytes: Bytes) -> Result<(), Error> {
         let shard = self.state.core.shard;

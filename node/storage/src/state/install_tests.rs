@@ -213,7 +213,7 @@ fn a_snapshot_without_room_is_refused_with_figures_and_the_state_goes_on() {
         let refused = to.state.install(48 << 30).await.err().unwrap();
         let expected = (48 << 30, 47 << 30);
         assert!(
-            matches!(&refused, Error::NoRoomForSnapshot { needed_bytes, free_bytes, .. } if (*needed_bytes, *free_bytes) == expected),
+            matches!(&refused, Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. } if (*needed_bytes, *free_bytes) == expected),
             "{refused}"
         );
         drop(to.state.install(4711).await.unwrap());
@@ -232,7 +232,7 @@ fn a_snapshot_without_room_is_refused_with_figures_and_the_state_goes_on() {
                 break error;
             }
         };
-        assert!(matches!(refused, Error::NoRoomForSnapshot { .. }), "{refused}");
+        assert!(matches!(refused, Error::NoSpaceForSnapshot { .. }), "{refused}");
         drop(installer);
         assert_eq!((all(&to.state.read()), to.states()), (before, vec!["state-0".to_owned()]));
         put(&to.state, 3, b"goes on", 10);

@@ -60,7 +60,7 @@ use crate::disk::{DiskRunner, Running, Volume};
 use crate::error::Error;
 use crate::log::{LogId, ShardId, ShardLog};
 use crate::map::Map;
-use crate::space::{Owed, Quota, Room};
+use crate::space::{FreeSpace, Owed, Quota};
 use bodies::Bodies;
 use job::Job;
 use shared::{Core, Levels, in_map};
@@ -255,7 +255,7 @@ impl State {
     }
 
     /// How much room the shard's state has, as of the last [`look`](State::look).
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> FreeSpace {
         let core = &self.core;
         let owed = Owed {
             volume_bytes: core.unflushed.load(Ordering::Relaxed),
@@ -271,8 +271,8 @@ impl State {
 
     /// From now on what finds no room fails with [`Error::Closed`] instead of waiting for some: the node is
     /// about to stop.
-    pub fn lose_patience(&self) {
-        self.core.map().lose_patience();
+    pub fn stop_waiting_for_space(&self) {
+        self.core.map().stop_waiting_for_space();
     }
 
     /// Flushes, then stops. The files can be opened again when the last clone is gone.

@@ -13,7 +13,7 @@ pub struct StateOptions {
     pub flush_bytes: u64,
     /// Entries after which a flush begins, however few rows they changed: a start applies them again.
     pub flush_entries: u64,
-    /// Bytes of the volume that [`State::room`](super::State::room) keeps for what makes room.
+    /// Bytes of the volume that [`State::free_space`](super::State::room) keeps for what makes room.
     pub reserve_bytes: u64,
     /// Called once when the state must stop.
     pub on_fatal: OnFatal,

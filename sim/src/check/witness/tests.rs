@@ -8,8 +8,8 @@ use quorate_client::{
     SubscriptionSettings,
 };
 use quorate_machine::command::{
-    Attach, CloseProducer, CreateQueue, DeleteQueue, OpenProducer, Order, Outcome as Settling, Publish,
-    Settings, Settle, SettleRange, Verb,
+    Attach, CloseProducer, CreateQueue, DeleteQueue, Op, OpenProducer, Order, Outcome as Settling, Publish,
+    Settings, Settle, SettleRange,
 };
 use quorate_machine::read;
 use quorate_machine::reply::{Outcome, Reply};
@@ -35,10 +35,10 @@ impl Day {
     }
 
     /// Begins a call, commits its entry, and lets it be over.
-    fn carry_out(&mut self, actor: u32, call: Call, verb: Verb, answer: impl Fn(&Outcome) -> Answer) {
+    fn carry_out(&mut self, actor: u32, call: Call, command: Op, answer: impl Fn(&Outcome) -> Answer) {
         let op = self.story.invoke(actor, call);
         let at = self.now();
-        let answers = self.written.entry(at, vec![verb]);
+        let answers = self.written.entry(at, vec![command]);
         self.story.answer(actor, op, answer(&answers[0]));
     }
 
@@ -56,7 +56,7 @@ impl Day {
             attributes: 0,
         };
         let call = Call::Publish { session: "s".into(), queue: "q".into(), body, bytes: BYTES };
-        self.carry_out(1, call, Verb::Publish(publish), |outcome| match outcome {
+        self.carry_out(1, call, Op::Publish(publish), |outcome| match outcome {
             Ok(Reply::Published { positions }) => {
                 Answer::Receipt { position: positions[0].first_position, duplicate: positions[0].duplicate }
             }
@@ -74,8 +74,8 @@ impl Day {
             reason: 0,
         };
         let call = Call::Settle { queue: "q".into(), position, token, how };
-        let verb = Verb::Settle(Settle { consumer: 1, ranges: vec![range], reasons: Vec::new() });
-        self.carry_out(5, call, verb, |outcome| match outcome {
+        let op = Op::Settle(Settle { consumer: 1, ranges: vec![range], reasons: Vec::new() });
+        self.carry_out(5, call, op, |outcome| match outcome {
             Ok(Reply::Settled(settled)) if settled.refused.is_empty() => Answer::Done,
             Ok(Reply::Settled(_)) => Answer::Refused("STALE_LEASE".into()),
             other => panic!("{other:?}"),
@@ -155,10 +155,9 @@ impl Day {
             backoff_last_ms: backoff_ms.1,
             ..Default::default()
         };
-        let verb =
-            CreateQueue { namespace: DEFAULT.into(), name: "q".into(), settings, ..Default::default() };
+        let op = CreateQueue { namespace: DEFAULT.into(), name: "q".into(), settings, ..Default::default() };
         let queue = self.queue(1_000_001);
-        self.carry_out(0, call, Verb::CreateQueue(verb), |_| {
+        self.carry_out(0, call, Op::CreateQueue(op), |_| {
             let answer = CreatedQueue { queue: queue.clone(), created: true };
             Answer::Created(Box::new(answer))
         });
@@ -199,7 +198,7 @@ fn day() -> Day {
         ..OpenProducer::default()
     };
     let call = Call::OpenProducer { session: "s".into(), ttl_ms: 0 };
-    day.carry_out(1, call, Verb::OpenProducer(open), |_| Answer::Opened { last_seq: 0 });
+    day.carry_out(1, call, Op::OpenProducer(open), |_| Answer::Opened { last_seq: 0 });
     day.publish(1, 1);
     day.publish(2, 2);
     let attach = Attach {
@@ -213,13 +212,13 @@ fn day() -> Day {
         credit_bytes: 0,
     };
     let call = Call::Attach { queue: "q".into(), credit: 2, session_timeout_ms: 0 };
-    day.carry_out(5, call, Verb::Attach(attach), |_| Answer::Done);
+    day.carry_out(5, call, Op::Attach(attach), |_| Answer::Done);
     day.deliver(1, 1, 1);
     day.deliver(2, 2, 2);
     day.settle(1, 1, How::Ack, Settling::Ack);
     let credit = quorate_machine::command::Credit { consumer: 1, generation: 1, credit: 0, away: 0 };
     let at = day.now();
-    day.written.entry(at, vec![Verb::Credit(credit)]);
+    day.written.entry(at, vec![Op::Credit(credit)]);
     day.settle(2, 2, How::Release(None), Settling::Release);
     let (stat, peek, shown) = (day.stat(), day.peek(), day.queue(1_000_001));
     day.story.stat(stat);
@@ -227,11 +226,11 @@ fn day() -> Day {
     let show = QueueInfo { stat: Some(stat), ..shown.clone() };
     day.story.did(9, Call::ShowQueue { queue: "q".into() }, Answer::Shown(Box::new(show)));
     day.story.did(9, Call::ListQueues, Answer::Listed(vec![shown]));
-    let close = Verb::CloseProducer(CloseProducer { producer: 1, epoch: 1 });
+    let close = Op::CloseProducer(CloseProducer { producer: 1, epoch: 1 });
     day.carry_out(1, Call::CloseProducer { session: "s".into() }, close, |_| Answer::Done);
     let delete = DeleteQueue { namespace: DEFAULT.into(), name: "q".into() };
     let call = Call::DeleteQueue { queue: "q".into() };
-    day.carry_out(0, call, Verb::DeleteQueue(delete), |_| Answer::Done);
+    day.carry_out(0, call, Op::DeleteQueue(delete), |_| Answer::Done);
     day
 }
 
@@ -348,7 +347,7 @@ impl Day {
         let (lengths, messages) = Publish::pack(&[message(1).encode_to_vec()]);
         let publish = Publish { queue: "q".into(), lengths, messages, ..Publish::default() };
         let at = self.now();
-        self.written.entry(at, vec![Verb::Publish(publish)]);
+        self.written.entry(at, vec![Op::Publish(publish)]);
     }
 }
 
@@ -387,10 +386,10 @@ fn real_time_order_is_kept() {
         ..Default::default()
     };
     let at = day.now();
-    let verb = CreateQueue { namespace: DEFAULT.into(), name: "r".into(), settings, ..Default::default() };
-    day.written.entry(at, vec![Verb::CreateQueue(verb)]);
+    let op = CreateQueue { namespace: DEFAULT.into(), name: "r".into(), settings, ..Default::default() };
+    day.written.entry(at, vec![Op::CreateQueue(op)]);
     let stat = QueueStat { applied_index: day.index() + 1, ..day.stat() };
-    day.written.entry(at, vec![Verb::Tick(quorate_machine::command::Tick {})]);
+    day.written.entry(at, vec![Op::Tick(quorate_machine::command::Tick {})]);
     let mut queue = day.queue(1_000_000 + at.as_millis() as u64);
     queue.name = "r".into();
     if let Some(settings) = &mut queue.default_subscription {

@@ -19,7 +19,7 @@ use super::rules;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest time of a rule is two hours, which are a minute here, and begins again when an answer to a
 /// scrape is late.
-const PATIENCE: Duration = Duration::from_secs(150);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// A job, and an alert that fires there.
 type Firing = BTreeSet<(String, String)>;
@@ -96,7 +96,7 @@ impl Prometheus {
             let key = (job.to_owned(), (*alert).to_owned());
             let mut firing = self.firing.clone();
             let seen =
-                timeout(PATIENCE, firing.wait_for(|firing| firing.contains(&key) == fires)).await.is_ok();
+                timeout(WAIT_TIMEOUT, firing.wait_for(|firing| firing.contains(&key) == fires)).await.is_ok();
             assert!(seen, "{alert} never {verb} in {job}; what fires: {:?}", *self.firing.borrow());
             println!("{alert} {verb} after {:.1?}", begun.elapsed());
         }

@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use quorate_machine::command::{Batch, Command, Start, Tick, Verb};
+use quorate_machine::command::{Batch, Command, Start, Tick, Op};
 use quorate_machine::{MemoryStore, apply, read};
 
 /// Lengths of one byte, keys and values.
@@ -31,5 +31,5 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     drop(read::users(&store, "", 0));
     drop(read::namespaces(&store, "", 0));
     drop(read::acts(&store, 0, "", 0, 0));
-    drop(apply(&mut store, &Batch::new(9, vec![Command::from(Verb::Tick(Tick {}))]).encode()));
+    drop(apply(&mut store, &Batch::new(9, vec![Command::from(Op::Tick(Tick {}))]).encode()));
 });

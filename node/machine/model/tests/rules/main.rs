@@ -11,8 +11,9 @@ mod time;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Action, Attach, Batch, CreateQueue, CreateSub, OnExhausted, Order, Outcome as To, Publish, QueueSettings,
-    Selector, Settings, Settle, SettleRange, Start, StartKind, TakeParked, Tick, Transact, Unpark, Verb,
+    Action, Attach, Batch, CreateQueue, CreateSub, OnExhausted, Op, Order, Outcome as To, Publish,
+    QueueSettings, Selector, Settings, Settle, SettleRange, Start, StartKind, TakeParked, Tick, Transact,
+    Unpark,
 };
 use quorate_machine::effect::Effect;
 use quorate_machine::message::{Message, attributes};
@@ -56,7 +57,7 @@ impl World {
     fn with(settings: Settings, queue: QueueSettings) -> Self {
         let mut world = World { naive: Naive::default(), now_ms: 10_000 };
         let (namespace, name) = (String::new(), "q".into());
-        world.done(Verb::CreateQueue(CreateQueue {
+        world.done(Op::CreateQueue(CreateQueue {
             namespace,
             name,
             settings,
@@ -75,18 +76,18 @@ impl World {
     }
 
     /// An entry of one command.
-    fn entry(&mut self, verb: Verb) -> Outcome {
-        let mut answers = self.naive.apply(&Batch::new(self.now_ms, vec![verb.into()]));
+    fn entry(&mut self, op: Op) -> Outcome {
+        let mut answers = self.naive.apply(&Batch::new(self.now_ms, vec![op.into()]));
         answers.remove(0)
     }
 
-    fn done(&mut self, verb: Verb) -> Reply {
-        self.entry(verb).expect("it is not refused")
+    fn done(&mut self, op: Op) -> Reply {
+        self.entry(op).expect("it is not refused")
     }
 
     fn add_sub(&mut self, name: &str, settings: Settings, kind: StartKind, at: u64) -> Outcome {
         let start = Start { kind: kind.into(), at };
-        self.entry(Verb::CreateSub(CreateSub {
+        self.entry(Op::CreateSub(CreateSub {
             namespace: String::new(),
             queue: "q".into(),
             name: name.into(),
@@ -102,11 +103,11 @@ impl World {
         let attributes = messages.iter().map(attributes).fold(0, |all, one| all | one);
         let publish =
             Publish { queue: "q".into(), lengths, messages: packed, attributes, ..Publish::default() };
-        self.done(Verb::Publish(publish));
+        self.done(Op::Publish(publish));
     }
 
     fn attach(&mut self, sub: &str, session: u8, credit: u32) -> u64 {
-        let reply = self.done(Verb::Attach(Attach {
+        let reply = self.done(Op::Attach(Attach {
             queue: "q".into(),
             subscription: sub.into(),
             session: vec![session; 16].into(),
@@ -132,7 +133,7 @@ impl World {
             reason: u32::from(!reason.is_empty()),
         };
         let ranges = ranges.iter().map(range).collect();
-        let reply = self.done(Verb::Settle(Settle { consumer, ranges, reasons: vec![reason.into()] }));
+        let reply = self.done(Op::Settle(Settle { consumer, ranges, reasons: vec![reason.into()] }));
         let Reply::Settled(settled) = reply else { panic!("{reply:?}") };
         settled
     }
@@ -143,12 +144,12 @@ impl World {
 
     fn tick_after(&mut self, ms: u64) {
         self.now_ms += ms;
-        self.done(Verb::Tick(Tick {}));
+        self.done(Op::Tick(Tick {}));
     }
 
     fn unpark(&mut self, action: Action, selector: Selector) -> u64 {
         let subscription = String::new();
-        let reply = self.done(Verb::Unpark(Unpark {
+        let reply = self.done(Op::Unpark(Unpark {
             namespace: String::new(),
             queue: "q".into(),
             subscription,

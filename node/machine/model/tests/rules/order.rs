@@ -41,7 +41,7 @@ fn holders_go_on_one_after_the_other_before_anything_is_dealt() {
     let mut world = World::new(key(3));
     let pause = |paused| {
         let (namespace, queue, name) = (String::new(), "q".into(), String::new());
-        Verb::Pause(quorate_machine::command::Pause { namespace, queue, name, paused })
+        Op::Pause(quorate_machine::command::Pause { namespace, queue, name, paused })
     };
     let holders = [world.attach("", 1, 1), world.attach("", 2, 1)];
     world.publish(&keyed("ab"));
@@ -50,7 +50,7 @@ fn holders_go_on_one_after_the_other_before_anything_is_dealt() {
     world.done(pause(true));
     for consumer in holders {
         let credit = quorate_machine::command::Credit { consumer, generation: 1, credit: 5, away: 0 };
-        world.done(Verb::Credit(credit));
+        world.done(Op::Credit(credit));
     }
     world.done(pause(false));
     assert_eq!((world.states("default"), world.assigned()), ("12121".into(), vec![5, 4, 3]));
@@ -125,7 +125,7 @@ fn higher_priorities_overtake_and_lower_positions_go_first() {
 fn a_paused_subscription_leases_nothing_until_it_is_resumed() {
     let mut world = World::new(settings(Order::None));
     let pause = |paused| {
-        Verb::Pause(quorate_machine::command::Pause {
+        Op::Pause(quorate_machine::command::Pause {
             namespace: String::new(),
             queue: "q".into(),
             name: String::new(),

@@ -121,9 +121,9 @@ fn a_message_that_is_taken_holds_up_nothing_any_more() {
     }
 }
 
-fn take(position: u64) -> Verb {
+fn take(position: u64) -> Op {
     let take_parked = vec![TakeParked { queue: "q".into(), subscription: String::new(), position }];
-    Verb::Transact(Transact { take_parked, ..Transact::default() })
+    Op::Transact(Transact { take_parked, ..Transact::default() })
 }
 
 #[test]

@@ -11,7 +11,7 @@ fn world(retain: Retain) -> World {
 
 fn update(world: &mut World, retain: Retain) -> Outcome {
     let queue = QueueSettings { retain, ..QueueSettings::default() };
-    world.entry(Verb::UpdateQueue(UpdateQueue { name: "q".into(), queue, ..UpdateQueue::default() }))
+    world.entry(Op::UpdateQueue(UpdateQueue { name: "q".into(), queue, ..UpdateQueue::default() }))
 }
 
 /// The positions that are stored.
@@ -90,7 +90,7 @@ fn the_latest_of_each_key_stays_and_what_it_superseded_is_dropped_at_once() {
     let keyless = Publish::pack(&[Message::default().encode_to_vec()]);
     let publish =
         Publish { queue: "q".into(), lengths: keyless.0, messages: keyless.1, ..Publish::default() };
-    let refused = world.entry(Verb::Publish(publish));
+    let refused = world.entry(Op::Publish(publish));
     assert!(matches!(refused, Err(Refusal::Invalid { field: "key", .. })));
     let refused = update(&mut world, Retain { count: 3, ..NONE });
     assert!(matches!(refused, Err(Refusal::Invalid { field: "retain", .. })));

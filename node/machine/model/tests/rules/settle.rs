@@ -97,9 +97,9 @@ fn a_reason_that_is_not_there_makes_a_range_invalid_and_one_that_is_too_long_the
     };
     let ranges = vec![range(1, To::Retry, 2), range(2, To::Park, 3), range(3, To::Ack, 3)];
     let reasons = vec!["x".repeat(257)];
-    let refused = world.entry(Verb::Settle(Settle { consumer, ranges: ranges.clone(), reasons }));
+    let refused = world.entry(Op::Settle(Settle { consumer, ranges: ranges.clone(), reasons }));
     assert!(matches!(refused, Err(Refusal::Invalid { field: "reason", .. })), "{refused:?}");
-    let reply = world.done(Verb::Settle(Settle { consumer, ranges, reasons: vec!["fine".into()] }));
+    let reply = world.done(Op::Settle(Settle { consumer, ranges, reasons: vec!["fine".into()] }));
     let Reply::Settled(Settled { refused, .. }) = reply else { panic!("{reply:?}") };
     let is_reason = |refusal: &Refusal| matches!(refusal, Refusal::Invalid { field: "reason", .. });
     assert!(refused.len() == 2 && refused.iter().all(|part| is_reason(&part.refusal)), "{refused:?}");

@@ -10,7 +10,7 @@ fn invalid(field: &'static str) -> Outcome {
 }
 
 fn seek(world: &mut World, kind: StartKind, at: u64) -> Outcome {
-    world.entry(Verb::Seek(Seek {
+    world.entry(Op::Seek(Seek {
         namespace: String::new(),
         queue: "q".into(),
         name: String::new(),
@@ -65,7 +65,7 @@ fn a_filter_takes_what_matches_when_it_is_looked_at() {
     let subject = |subject: &str| Message { subject: subject.into(), ..Message::default() };
     world.publish(&[subject("a.b"), subject("b")]);
     let update = |subject: &str, revision, order| {
-        Verb::UpdateSub(UpdateSub {
+        Op::UpdateSub(UpdateSub {
             namespace: String::new(),
             queue: "q".into(),
             name: String::new(),
@@ -88,7 +88,7 @@ fn a_filter_takes_what_matches_when_it_is_looked_at() {
 #[test]
 fn a_batch_that_nobody_takes_is_never_stored() {
     let mut world = World::new(settings(Order::None));
-    world.done(Verb::UpdateSub(UpdateSub {
+    world.done(Op::UpdateSub(UpdateSub {
         namespace: String::new(),
         queue: "q".into(),
         name: String::new(),
@@ -108,7 +108,7 @@ fn priorities_and_orders_refuse_each_other() {
     let mut world = World::new(settings(Order::None));
     let update = |priorities| {
         let queue = QueueSettings { priorities, ..QueueSettings::default() };
-        Verb::UpdateQueue(UpdateQueue {
+        Op::UpdateQueue(UpdateQueue {
             namespace: String::new(),
             name: "q".into(),
             queue,
@@ -119,7 +119,7 @@ fn priorities_and_orders_refuse_each_other() {
     world.add_sub("t", settings(Order::Total), StartKind::Latest, 0).expect("it is fine");
     assert_eq!(world.entry(update(true)), invalid("priorities"));
     let delete = |name: &str| {
-        Verb::DeleteSub(DeleteSub { namespace: String::new(), queue: "q".into(), name: name.into() })
+        Op::DeleteSub(DeleteSub { namespace: String::new(), queue: "q".into(), name: name.into() })
     };
     world.done(delete("t"));
     assert_eq!(world.entry(update(true)), Ok(Reply::Updated { revision: 2 }));
@@ -178,7 +178,7 @@ fn a_purge_leaves_what_is_leased() {
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
     assert_eq!(world.states("default"), "p1pp");
-    world.done(Verb::Purge(Purge { namespace: String::new(), name: "q".into() }));
+    world.done(Op::Purge(Purge { namespace: String::new(), name: "q".into() }));
     world.publish(&keyed("a"));
     assert_eq!((world.states("default"), world.stat("default").counts.discarded), (".1..1".into(), 0));
 }

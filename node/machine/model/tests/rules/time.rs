@@ -12,7 +12,7 @@ fn expiring(ttl_ms: u64) -> Message {
 
 fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
     let namespace = String::new();
-    world.entry(Verb::Reschedule(Reschedule {
+    world.entry(Op::Reschedule(Reschedule {
         namespace,
         queue: "q".into(),
         position,
@@ -137,7 +137,7 @@ fn leases_of_a_key_that_are_over_count_and_the_ones_behind_are_revoked() {
     world.settle_one(one, To::Extend, 1);
     world.settle_one(one, To::Extend, 3);
     world.now_ms += 500;
-    world.done(Verb::Tick(Tick {}));
+    world.done(Op::Tick(Tick {}));
     assert_eq!(world.revoked(), [2, 3, 4]);
     let attempts: Vec<u32> = world.sub("default").rows.iter().map(|row| row.attempt).collect();
     // The key that is held goes on before the round.
@@ -157,7 +157,7 @@ fn exhausted_by_an_expired_lease_with_block_everything_behind_waits() {
 #[test]
 fn namespaces_come_before_queues_in_a_tick() {
     let mut world = World { naive: Naive::default(), now_ms: 10_000 };
-    world.done(Verb::PutNamespace(PutNamespace {
+    world.done(Op::PutNamespace(PutNamespace {
         name: "shop".into(),
         revision: 0,
         quotas: Some(Quotas::default()),
@@ -171,11 +171,11 @@ fn namespaces_come_before_queues_in_a_tick() {
             settings,
             ..CreateQueue::default()
         };
-        world.done(Verb::CreateQueue(created));
+        world.done(Op::CreateQueue(created));
         let (lengths, messages) = Publish::pack(&delayed.each_ref().map(|one| one.encode_to_vec()));
         let attributes = attributes(&delayed[0]);
         let publish = Publish { namespace, queue: name, lengths, messages, attributes, ..Publish::default() };
-        world.done(Verb::Publish(publish));
+        world.done(Op::Publish(publish));
     }
     let due = |queue| Step { time_ms: 10_050, kind: Kind::Delay, queue, sub: 1, first: 1, end: 2 };
     let tick = Step { time_ms: 10_050, kind: Kind::Tick, queue: 0, sub: 0, first: 0, end: 0 };

@@ -30,8 +30,8 @@ pub(crate) fn namespace_name(name: Name<'_>) -> Key {
     Key::table(Table::NamespaceName).raw(name.as_str().as_bytes())
 }
 
-pub(crate) fn former_namespace(name: Name<'_>) -> Key {
-    Key::table(Table::FormerNamespace).raw(name.as_str().as_bytes())
+pub(crate) fn namespace_tombstone(name: Name<'_>) -> Key {
+    Key::table(Table::NamespaceTombstone).raw(name.as_str().as_bytes())
 }
 
 pub(crate) fn act(number: u64) -> Key {

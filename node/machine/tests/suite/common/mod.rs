@@ -3,15 +3,15 @@
 #![allow(dead_code, reason = "each test file uses its part")]
 
 pub mod on_disk;
-pub mod verbs;
+pub mod op_names;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Attach, Batch, Command, CreateQueue, Credit, DeleteQueue, Detach, OpenProducer, Order,
-    Outcome as Settled, Publish, Settings, Settle, SettleRange, Tick, Verb,
+    Attach, Batch, Command, CreateQueue, Credit, DeleteQueue, Detach, Op, OpenProducer, Order,
+    Outcome as Settled, Publish, Settings, Settle, SettleRange, Tick,
 };
 use quorate_machine::effect::Effect;
 use quorate_machine::limits::{ENTRY_ROWS, SETTLE_MESSAGES_MAX};
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Applies one entry and checks every invariant after it.
-    pub fn entry(&mut self, verbs: Vec<Verb>) -> Vec<Outcome> {
+    pub fn entry(&mut self, verbs: Vec<Op>) -> Vec<Outcome> {
         let commands = verbs.into_iter().map(Command::from).collect();
         let applied = apply_within(
             &mut self.store,
@@ -124,9 +124,9 @@ impl World {
 
     /// [`World::one`] without the check, and how long the entry takes; none if it touches fewer than
     /// `rows_min` rows.
-    pub fn measured(&mut self, verb: Verb, clock: Clock, rows_min: u64) -> (Outcome, Option<Duration>) {
+    pub fn measured(&mut self, op: Op, clock: Clock, rows_min: u64) -> (Outcome, Option<Duration>) {
         let rows_max = self.rows_max.unwrap_or(ENTRY_ROWS);
-        let entry = Batch::new(self.clock_ms, vec![Command::from(verb)]).encode();
+        let entry = Batch::new(self.clock_ms, vec![Command::from(op)]).encode();
         let before = self.store.clone();
         let applied = apply_within(&mut self.store, &entry, rows_max).expect("memory works");
         let time = (applied.rows >= rows_min).then(|| clock(&before, &entry, rows_max));
@@ -135,8 +135,8 @@ impl World {
         (reply, time)
     }
 
-    pub fn one(&mut self, verb: Verb) -> Outcome {
-        self.entry(vec![verb]).remove(0)
+    pub fn one(&mut self, op: Op) -> Outcome {
+        self.entry(vec![op]).remove(0)
     }
 
     pub fn after(&mut self, ms: u64) -> &mut Self {
@@ -158,7 +158,7 @@ impl World {
     }
 
     pub fn tick(&mut self) {
-        assert_eq!(self.one(Verb::Tick(Tick {})), Ok(Reply::Done));
+        assert_eq!(self.one(Op::Tick(Tick {})), Ok(Reply::Done));
     }
 
     pub fn create(&mut self, name: &str, order: Order) -> Outcome {
@@ -174,11 +174,11 @@ impl World {
     }
 
     pub fn create_with(&mut self, name: &str, settings: Settings) -> Outcome {
-        self.one(Verb::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() }))
+        self.one(Op::CreateQueue(CreateQueue { name: name.into(), settings, ..CreateQueue::default() }))
     }
 
     pub fn delete(&mut self, name: &str) -> Outcome {
-        self.one(Verb::DeleteQueue(DeleteQueue { namespace: String::new(), name: name.into() }))
+        self.one(Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: name.into() }))
     }
 
     pub fn open(&mut self, name: &str) -> ProducerOpened {
@@ -191,7 +191,7 @@ impl World {
     /// Opens or resumes a producer session for one of many holders.
     pub fn open_as(&mut self, name: &str, by: u8, resume: u64) -> Outcome {
         let (namespace, session) = (String::new(), name.into());
-        self.one(Verb::OpenProducer(OpenProducer {
+        self.one(Op::OpenProducer(OpenProducer {
             namespace,
             session,
             ttl_ms: 5000,
@@ -202,7 +202,7 @@ impl World {
 
     /// Publishes without a session.
     pub fn publish(&mut self, bodies: &[&str]) -> Vec<PositionRun> {
-        match self.one(Verb::Publish(publish("jobs", (0, 0), 0, bodies))) {
+        match self.one(Op::Publish(publish("jobs", (0, 0), 0, bodies))) {
             Ok(Reply::Published { positions, .. }) => positions,
             other => panic!("{other:?}"),
         }
@@ -216,7 +216,7 @@ impl World {
     }
 
     pub fn detach(&mut self, session: &Attached) -> Outcome {
-        self.one(Verb::Detach(Detach {
+        self.one(Op::Detach(Detach {
             consumer: session.consumer,
             generation: session.generation,
             died: false,
@@ -225,11 +225,11 @@ impl World {
 
     pub fn credit(&mut self, session: &Attached, credit: u32) -> Outcome {
         let (consumer, generation) = (session.consumer, session.generation);
-        self.one(Verb::Credit(Credit { consumer, generation, credit, away: 0 }))
+        self.one(Op::Credit(Credit { consumer, generation, credit, away: 0 }))
     }
 
     pub fn settle(&mut self, consumer: u64, ranges: Vec<SettleRange>) -> Vec<NotSettled> {
-        match self.one(Verb::Settle(Settle { consumer, ranges, ..Settle::default() })) {
+        match self.one(Op::Settle(Settle { consumer, ranges, ..Settle::default() })) {
             Ok(Reply::Settled(settled)) => settled.refused,
             other => panic!("{other:?}"),
         }
@@ -274,8 +274,8 @@ impl World {
     }
 }
 
-pub fn attach(queue: &str, name: u8, credit: u32) -> Verb {
-    Verb::Attach(Attach {
+pub fn attach(queue: &str, name: u8, credit: u32) -> Op {
+    Op::Attach(Attach {
         namespace: String::new(),
         queue: queue.into(),
         subscription: String::new(),

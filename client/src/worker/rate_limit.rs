@@ -1,0 +1,68 @@
+//! How often handlers may begin.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::error::Error;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Most handlers a second that can be asked for.
+const RATE_MAX: u32 = 1_000_000;
+/// What was not begun in so long may be made up for at once: timers are no finer than a millisecond.
+const BURST: Duration = Duration::from_millis(100);
+
+/// Spaces the beginnings out (the generic cell rate algorithm of ATM: each moves the time of the next).
+pub(super) struct RateLimiter {
+    /// Between two of them; none: there is no bound.
+    every: Option<Duration>,
+    next: Instant,
+}
+
+impl RateLimiter {
+    pub(super) fn new(per_second: Option<u32>) -> Result<Self, Error> {
+        if per_second.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
+            return Err(Error::Config(format!("rate_limit: 1 to {RATE_MAX} handlers a second")));
+        }
+        Ok(Self { every: per_second.map(|rate| SECOND / rate), next: Instant::now() })
+    }
+
+    /// Returns when the next one may begin.
+    pub(super) async fn wait(&self) {
+        if self.every.is_some() {
+            tokio::time::sleep_until(self.next).await;
+        }
+    }
+
+    /// One begins.
+    pub(super) fn begin(&mut self) {
+        if let Some(every) = self.every {
+            let earliest = Instant::now().checked_sub(BURST).unwrap_or(self.next);
+            self.next = self.next.max(earliest) + every;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// However fast or slow they are asked for.
+    #[tokio::test(start_paused = true)]
+    async fn no_more_begin_than_the_rate_allows() {
+        for rate in [1, 7, 1000, 50_000] {
+            let (mut pace, begun) = (RateLimiter::new(Some(rate)).unwrap(), Instant::now());
+            tokio::time::sleep(5 * SECOND).await;
+            let mut within = 0;
+            let start = Instant::now();
+            while start.elapsed() < 2 * SECOND {
+                pace.wait().await;
+                pace.begin();
+                within += 1;
+            }
+            let most = 2 * rate + rate / 10 + 2;
+            assert!((2 * rate..=most).contains(&within), "{within} at {rate} since {:?}", begun.elapsed());
+        }
+        assert!(RateLimiter::new(Some(0)).is_err() && RateLimiter::new(None).is_ok());
+    }
+}

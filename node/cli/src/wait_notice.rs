@@ -1,0 +1,50 @@
+//! Tells whoever waits that nobody answers: a client looks for a leader for as long as its timeout allows.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_client::{BoxedIo, Connector, TcpConnector};
+use tokio::time::Instant;
+
+use super::output::warn;
+
+/// So long nothing is said: a node may be about to listen.
+const SILENT: Duration = Duration::from_secs(1);
+
+/// Plain TCP that warns, once, if no connection was made for a while.
+pub(super) struct WaitNotice {
+    since: Instant,
+    /// There was a connection, or a warning.
+    is_known: Arc<AtomicBool>,
+    timeout: Duration,
+}
+
+impl WaitNotice {
+    /// Of a client whose calls take no longer than `timeout`.
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { since: Instant::now(), is_known: Arc::default(), timeout }
+    }
+}
+
+impl Connector for WaitNotice {
+    fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        let connecting = TcpConnector.connect(host, port);
+        let (is_known, silent_until) = (Arc::clone(&self.is_known), self.since + SILENT);
+        let (to, timeout) = (format!("{host}:{port}"), humantime::format_duration(self.timeout));
+        Box::pin(async move {
+            let connected = connecting.await;
+            let why = connected.as_ref().err().map(ToString::to_string);
+            if (why.is_none() || Instant::now() >= silent_until)
+                && !is_known.swap(true, Ordering::Relaxed)
+                && let Some(why) = why
+            {
+                let advice = "Does a cluster run there? `quorate dev` starts one";
+                warn(&format!("cannot connect to {to}: {why}; trying for {timeout} (--timeout). {advice}"));
+            }
+            connected
+        })
+    }
+}

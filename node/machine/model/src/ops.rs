@@ -1,0 +1,120 @@
+//! Which command is carried out where.
+
+use quorate_machine::command::{Batch, Op};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_machine::work::Step;
+
+use crate::naive::{Naive, Queue, Sub};
+use crate::namespaces::path;
+use crate::validate::validate;
+
+impl Naive {
+    /// Applies an entry of the log, which the caller could read. Returns an answer for each of its commands;
+    /// the effects are in [`Naive::effects`].
+    pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
+        self.effects.clear();
+        self.now_ms = self.now_ms.max(entry.time_ms);
+        let answers = entry.commands.iter().filter_map(|command| self.carry_out_for(command)).collect();
+        self.end();
+        answers
+    }
+
+    /// Ends an entry, after its last command.
+    pub fn end(&mut self) {
+        self.forward_all();
+        self.assign_all();
+    }
+
+    /// Applies an entry of the log, of what is due as much as the machine says that it did.
+    pub fn follow(&mut self, entry: &Batch, steps: &[Step]) -> Vec<Outcome> {
+        self.told = Some(steps.to_vec());
+        let answers = self.apply(entry);
+        if let Some(step) = self.told.take().and_then(|told| told.first().copied()) {
+            self.wrong.get_or_insert_with(|| format!("{step:?} is of no tick"));
+        }
+        answers
+    }
+
+    /// Carries out one command. After the last one of an entry comes [`Naive::end`].
+    pub fn carry_out(&mut self, op: &Op) -> Outcome {
+        validate(op)?;
+        let answer = match op {
+            Op::CreateQueue(command) => self.create(command),
+            Op::UpdateQueue(command) => self.update(command),
+            Op::DeleteQueue(command) => self.delete(command),
+            Op::Purge(command) => self.purge(command),
+            Op::CreateSub(command) => self.create_sub(command),
+            Op::UpdateSub(command) => self.update_sub(command),
+            Op::DeleteSub(command) => self.delete_sub(command),
+            Op::Pause(command) => self.pause(command),
+            Op::Seek(command) => self.seek(command),
+            Op::OpenProducer(command) => self.open(command),
+            Op::CloseProducer(command) => self.close(command.producer, command.epoch),
+            Op::Publish(command) => self.publish(command),
+            Op::Attach(command) => self.attach(command),
+            Op::Credit(command) => self.credit(command),
+            Op::Detach(command) => self.detach(command),
+            Op::Settle(command) => self.settle(command),
+            Op::Unpark(command) => self.unpark(command),
+            Op::Transact(command) => self.transact(command),
+            Op::Reschedule(command) => self.reschedule(command),
+            Op::Tick(_) => self.tick(),
+            Op::PutUser(command) => self.put_user(command),
+            Op::PutNamespace(command) => self.put_namespace(command),
+            Op::RecordAudit(_) => Ok(Reply::Done),
+            Op::BeginEpoch(command) => {
+                self.begin_epoch(command.numbers_from);
+                Ok(Reply::Done)
+            }
+            Op::GiveNodeIds(command) => self.give_node_ids(command.above, command.count),
+            Op::RaiseVersion(command) => {
+                self.raised_to = self.raised_to.max(command.to);
+                Ok(Reply::VersionActive(self.version()))
+            }
+        };
+        self.note_given_up();
+        self.queues.values_mut().for_each(Queue::tidy);
+        answer
+    }
+
+    /// The version that is active.
+    pub fn version(&self) -> u32 {
+        self.raised_to.max(1)
+    }
+
+    /// A queue by name.
+    pub(crate) fn queue(&mut self, namespace: &str, name: &str) -> Result<&mut Queue, Refusal> {
+        self.space(namespace)?;
+        self.queues.get_mut(&path(namespace, name)).ok_or_else(|| Refusal::UnknownQueue(name.into()))
+    }
+
+    /// The subscription of a consumer.
+    pub(crate) fn sub_of(&mut self, queue: u64, sub: u32) -> &mut Sub {
+        let queue = self.queues.values_mut().find(|row| row.id == queue);
+        let sub = queue.and_then(|queue| queue.subs.values_mut().find(|row| row.id == sub));
+        sub.expect("consumers end with their subscription")
+    }
+
+    /// Data was lost: what may have been given out is not given out again.
+    fn begin_epoch(&mut self, from: u64) {
+        self.data_loss_epoch += 1;
+        self.numbers_from = self.numbers_from.max(from);
+        let from = self.numbers_from;
+        self.last_producer = self.last_producer.max(from.saturating_sub(1));
+        self.last_consumer = self.last_consumer.max(from.saturating_sub(1));
+        for queue in self.queues.values_mut() {
+            queue.numbers_from = from;
+            queue.subs.values_mut().for_each(|sub| sub.numbers_from = from);
+        }
+    }
+
+    fn give_node_ids(&mut self, above: u64, count: u64) -> Outcome {
+        let limit = 4_294_967_295;
+        let last = u128::from(self.last_node.max(above)) + u128::from(count);
+        if last > limit.into() {
+            return Err(Refusal::LimitReached { what: "ids of nodes", limit });
+        }
+        self.last_node = last as u64;
+        Ok(Reply::NodeIdsGiven(self.last_node))
+    }
+}

@@ -1,0 +1,40 @@
+//! What is left of deleted queues: each name once, none that a queue has, in the order in which they were
+//! given up.
+
+use super::view::{View, ensure, failed, scan};
+use crate::limits::TOMBSTONES_MAX;
+use crate::names::Name;
+use crate::store::Read;
+use crate::tables::row::{self, Namespace, Tombstone};
+use crate::tables::{Table, key};
+
+pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
+    for (key, value) in scan(store, &key::all(Table::Namespace))? {
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "a short key")?);
+        let counters: Namespace = row::decode(&key, value).map_err(failed)?;
+        if store.get(&key::garbage_namespace(namespace)).map_err(failed)?.is_some() {
+            continue; // it was deleted, and they are swept
+        }
+        let orders = scan(store, &key::tombstone_orders(namespace))?;
+        let tombstones = scan(store, &key::tombstones(namespace))?;
+        let counts = [counters.tombstones, orders.len() as u64, tombstones.len() as u64];
+        ensure(counts == [counters.tombstones; 3] && counters.tombstones <= TOMBSTONES_MAX, || {
+            format!("former names are counted as {counts:?}")
+        })?;
+        for (order, name) in orders {
+            let name = std::str::from_utf8(&name).map_err(|error| error.to_string())?;
+            let name = Name::stored(name).map_err(failed)?;
+            let number = key::last_u64(&order).map_err(failed)?;
+            let former: Option<Tombstone> =
+                row::get(store, &key::tombstone(namespace, name)).map_err(failed)?;
+            let is_known = former.is_some_and(|row| row.number == number && number <= counters.last_former);
+            ensure(is_known, || format!("the former name {} is not number {number}", name.as_str()))?;
+            let is_taken = store.get(&key::queue_name(namespace, name)).map_err(failed)?.is_some();
+            ensure(!is_taken, || format!("{} is the name of a queue, and a former one", name.as_str()))?;
+        }
+    }
+    for (id, queue) in &view.queues {
+        ensure(queue.first_token > 0 && queue.next_position > 0, || format!("{id:?} begins with nothing"))?;
+    }
+    Ok(())
+}

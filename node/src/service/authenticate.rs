@@ -1,0 +1,149 @@
+//! From what a request says to who asks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_machine::command::{ApiToken, Caller};
+use quorate_machine::read::{self, ReadError, UserInfo};
+use quorate_machine::store::Read;
+
+use super::access::credentials::{Credentials, Secret, user_of};
+use super::access::{Identified, Principal, Proof, Unauthenticated, jwt};
+use super::error::{AdmitError, Overload, Unavailable};
+use super::{Context, Service};
+use crate::shards::Shard;
+
+/// How often an open stream looks whether its user has changed.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the state says of credentials.
+enum Found {
+    Is(Principal),
+    /// If this is the password.
+    If(Option<UserInfo>, Secret),
+    Nobody(Unauthenticated),
+}
+
+impl Service {
+    /// Who asks, as the state has it. A follower may not have heard of a user yet, and leaves it to the
+    /// leader to say that there is none.
+    pub(super) async fn authenticate(
+        &self,
+        shard: &Shard,
+        credentials: &Credentials,
+    ) -> Result<Principal, AdmitError> {
+        let now_ms = shard.time.likely_ms();
+        let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
+        match self.decide(first).await? {
+            Ok(principal) => return Ok(principal),
+            Err(why) => {
+                shard.check_leader()?;
+                tracing::debug!("asked again: {why:?}");
+            }
+        }
+        // A new leader may not have applied everything yet.
+        let again = shard.read(|state| self.look_up(state, credentials, now_ms)).await?.0?;
+        let decided = self.decide(again).await?;
+        if matches!(decided, Err(Unauthenticated::Wrong)) {
+            self.0.meters.failed_login();
+        }
+        Ok(decided?)
+    }
+
+    /// Returns when the user of a context has changed, or the token by which it was admitted is over.
+    pub(super) async fn access_changed(&self, context: &Context) -> Unavailable {
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            if !self.is_current(context) {
+                return Unavailable::AccessChanged;
+            }
+        }
+    }
+
+    /// Whether the state that is here knows the user as it was. A state that cannot be read says nothing.
+    fn is_current(&self, context: &Context) -> bool {
+        let Ok(shard) = self.shard(context) else { return true };
+        let is_over = match context.principal() {
+            Principal::User(user) => user.until_ms != 0 && user.until_ms <= shard.time.now_ms(),
+            Principal::Node | Principal::Anyone => false,
+        };
+        !is_over && context.principal().is_current(&shard.state().read()).unwrap_or(true)
+    }
+
+    fn look_up(&self, state: &impl Read, credentials: &Credentials, now_ms: u64) -> Result<Found, ReadError> {
+        if read::revision_of(state, 0)? == 0 {
+            return Ok(match (&self.0.proofs.first_token, credentials) {
+                (None, _) => Found::Is(Principal::Anyone),
+                (Some(first), Credentials::Token(given)) if given.has_hash(first) => {
+                    Found::Is(Principal::Anyone)
+                }
+                (Some(_), Credentials::None) => Found::Nobody(Unauthenticated::Missing),
+                (Some(_), _) => Found::Nobody(Unauthenticated::Wrong),
+            });
+        }
+        // A name that can be none is that of nobody.
+        let user = |name: &str| {
+            read::user(state, name).or_else(|e| match e {
+                ReadError::Refused(_) => Ok(None),
+                e @ ReadError::Store(_) => Err(e),
+            })
+        };
+        Ok(match credentials {
+            Credentials::None => Found::Nobody(Unauthenticated::Missing),
+            Credentials::Certificate(name) => match user(name)? {
+                Some(info) => Found::Is(identified(info, Proof::Certificate, 0)),
+                None => Found::Nobody(Unauthenticated::Missing),
+            },
+            Credentials::Unreadable => Found::Nobody(Unauthenticated::Wrong),
+            Credentials::Password(name, password) => Found::If(user(name)?, password.clone()),
+            Credentials::Token(given) if jwt::is_one(given) => {
+                let jwt = self.0.proofs.jwt.as_ref();
+                let found = jwt.and_then(|jwt| Some((jwt.shown(given, now_ms)?, jwt.issuer())));
+                let Some((shown, issuer)) = found else { return Ok(Found::Nobody(Unauthenticated::Wrong)) };
+                match user(&shown.user)? {
+                    Some(info) => {
+                        Found::Is(identified(info, Proof::Token(issuer.to_owned()), shown.until_ms))
+                    }
+                    None => Found::Nobody(Unauthenticated::Wrong),
+                }
+            }
+            Credentials::Token(given) => {
+                let info = user_of(given).map(user).transpose()?.flatten();
+                let is_it = |token: &&ApiToken| {
+                    given.has_hash(&token.hash) && (token.expires_ms == 0 || now_ms < token.expires_ms)
+                };
+                let found = info.and_then(|info| Some((info.user.tokens.iter().find(is_it)?.clone(), info)));
+                match found {
+                    Some((token, info)) => {
+                        Found::Is(identified(info, Proof::Token(token.name), token.expires_ms))
+                    }
+                    None => Found::Nobody(Unauthenticated::Wrong),
+                }
+            }
+        })
+    }
+
+    async fn decide(&self, found: Found) -> Result<Result<Principal, Unauthenticated>, AdmitError> {
+        let (info, password) = match found {
+            Found::Is(principal) => return Ok(Ok(principal)),
+            Found::Nobody(why) => return Ok(Err(why)),
+            Found::If(info, password) => (info, password),
+        };
+        let info = info.filter(|info| !info.user.password.is_empty());
+        let caller = info
+            .as_ref()
+            .map_or_else(Caller::default, |info| Caller { user: info.id, revision: info.revision });
+        let hash = info.as_ref().map(|info| info.user.password.clone());
+        let is_right = self.0.proofs.passwords.is_right(caller, hash, &password).await;
+        Ok(match (info, is_right.map_err(|_| Overload::Passwords)?) {
+            (Some(info), true) => Ok(identified(info, Proof::Password, 0)),
+            _ => Err(Unauthenticated::Wrong),
+        })
+    }
+}
+
+fn identified(info: UserInfo, by: Proof, until_ms: u64) -> Principal {
+    let UserInfo { id, revision, name, user } = info;
+    let caller = Caller { user: id, revision };
+    Principal::User(Arc::new(Identified { caller, name, by, until_ms, grants: user.grants }))
+}

@@ -1,0 +1,152 @@
+//! How much may be published in a namespace, and asked for by a user, in a second. The leader sees to it: a
+//! new one begins with a clean slate.
+//!
+//! Each has a time up to which it has used what it may (the generic cell rate algorithm, ITU-T I.371). Who is
+//! less than a second ahead of the clock goes on; a second that was not used can be caught up on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// So much can be caught up on.
+const BURST: Duration = Duration::from_secs(1);
+/// How often the quota of a namespace is looked at.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Above so many, those are forgotten that have not used anything for a while.
+const REMEMBERED: usize = 1024;
+
+/// What a user may have of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UserLimits {
+    /// Calls, batches and transactions in a second; 0: as many as it likes.
+    pub requests_per_second: u64,
+    /// Connections on which it has producers or consumers.
+    pub connections_max: u64,
+}
+
+/// What has been used.
+pub struct RateLimiter {
+    user: UserLimits,
+    namespaces: Mutex<BTreeMap<String, Used>>,
+    users: Mutex<BTreeMap<String, Used>>,
+}
+
+#[derive(Clone, Copy)]
+struct Used {
+    per_second: u64,
+    looked_at: Instant,
+    /// All that was used is paid for then.
+    until: Instant,
+}
+
+impl Used {
+    /// Uses so much, or says how long it takes until that is possible.
+    fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
+        if self.per_second == 0 {
+            return Ok(());
+        }
+        let until = self.until.max(now.checked_sub(BURST).unwrap_or(now));
+        if until > now {
+            return Err(until - now);
+        }
+        let takes_us = u128::from(amount) * 1_000_000 / u128::from(self.per_second);
+        self.until = until + Duration::from_micros(u64::try_from(takes_us).unwrap_or(u64::MAX));
+        Ok(())
+    }
+}
+
+fn take(
+    all: &Mutex<BTreeMap<String, Used>>,
+    whose: &str,
+    amount: u64,
+    per_second: impl FnOnce() -> Option<u64>,
+) -> Result<(), Duration> {
+    let now = Instant::now();
+    let mut all = all.lock();
+    let used = match all.get_mut(whose) {
+        Some(used) => used,
+        None => {
+            if all.len() >= REMEMBERED {
+                all.retain(|_, used| now < used.until.max(used.looked_at) + BURST);
+            }
+            let begins = now.checked_sub(BURST).unwrap_or(now);
+            let new = Used { per_second: 0, looked_at: begins, until: begins };
+            all.entry(whose.to_owned()).or_insert(new)
+        }
+    };
+    if now >= used.looked_at + LOOK_INTERVAL {
+        used.looked_at = now;
+        used.per_second = per_second().unwrap_or(used.per_second);
+    }
+    used.take(amount, now)
+}
+
+impl RateLimiter {
+    /// Each user may have so much.
+    pub fn new(user: UserLimits) -> Self {
+        Self { user, namespaces: Mutex::default(), users: Mutex::default() }
+    }
+
+    /// What each user may have.
+    pub fn user_limits(&self) -> UserLimits {
+        self.user
+    }
+
+    /// Uses so many messages of a namespace, whose quota is looked at now and then.
+    ///
+    /// # Errors
+    /// How long it takes until that is possible.
+    pub fn publish(
+        &self,
+        namespace: &str,
+        messages: u64,
+        quota: impl FnOnce() -> Option<u64>,
+    ) -> Result<(), Duration> {
+        take(&self.namespaces, namespace, messages, quota)
+    }
+
+    /// Uses a request of a user.
+    ///
+    /// # Errors
+    /// How long it takes until that is possible.
+    pub fn ask(&self, user: &str) -> Result<(), Duration> {
+        match self.user.requests_per_second {
+            0 => Ok(()),
+            most => take(&self.users, user, 1, || Some(most)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_second_ahead_and_then_as_many_as_may_be() {
+        let all = Mutex::default();
+        let mut taken = 0;
+        for _ in 0..10_000 {
+            if take(&all, "a", 10, || Some(100)).is_ok() {
+                taken += 10;
+            }
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        // Ten seconds, and the one before that nobody used.
+        assert!((1100..=1110).contains(&taken), "{taken}");
+        assert!(take(&all, "b", 1_000_000, || Some(100)).is_ok(), "whoever begins may");
+        assert!(take(&all, "b", 1, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000)));
+        assert!((0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()), "0 is no bound");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_is_idle_is_forgotten() {
+        let all = Mutex::default();
+        for at in 0..10_000 {
+            let _ = take(&all, &at.to_string(), 1, || Some(9));
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+        assert!(all.lock().len() <= REMEMBERED, "{}", all.lock().len());
+    }
+}

@@ -1,0 +1,322 @@
+//! What is ready for clients and not taken yet: bounded over all of them, in bytes.
+//!
+//! Whatever may be long asks for room before it is kept for a client, and gives it back when the client has
+//! taken it. Where there is none it waits, and nothing of it is in memory meanwhile. So a client that takes
+//! nothing could keep all others waiting: while somebody waits, those that took nothing for [`WAIT_TIMEOUT`]
+//! lose their connections.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::stream::Stream;
+use parking_lot::Mutex;
+use quorate_simpoint::{Component, Holding};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
+
+use super::error::Overload;
+
+/// For so long a client may take nothing while others wait for room.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often whoever waits looks for such clients.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// What is longer has a room of its own: a few long messages do not keep the short ones waiting.
+const SHORT_BYTES_MAX: usize = 512 * 1024;
+/// Room for what is short, in bytes.
+const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
+/// Room for what is long, in bytes: three of the longest.
+const LONG_BUDGET_BYTES: usize = 64 * 1024 * 1024;
+/// Everything takes at least so much: where a client takes nothing, the transport keeps some more for it.
+pub(super) const LEAST_BYTES: usize = 64 * 1024;
+/// Room is counted in units of so many bytes.
+const UNIT_BYTES: usize = 1024;
+
+/// The room of a node. Clones share it.
+#[derive(Clone)]
+pub struct SendBudget(Arc<Shared>);
+
+struct Shared {
+    short: Arc<Semaphore>,
+    long: Arc<Semaphore>,
+    began: Instant,
+    /// When somebody last looked for clients that take nothing.
+    looked_ms: AtomicU64,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Default)]
+struct Clients {
+    last_id: u64,
+    calls: BTreeMap<u64, Arc<Call>>,
+}
+
+/// A call whose answer somebody is to take.
+struct Call {
+    /// When it was handed what it has not taken yet, in milliseconds since the outbox began; 0: it has taken
+    /// all.
+    handed_ms: AtomicU64,
+    disconnect: Box<dyn Fn() + Send + Sync>,
+}
+
+/// The room that something takes until it is dropped.
+pub struct Permit {
+    _permit: OwnedSemaphorePermit,
+    _holding: Holding,
+}
+
+/// What a client does about the answer to a call, until the call is over.
+pub struct Taker {
+    send_budget: SendBudget,
+    id: u64,
+    call: Arc<Call>,
+}
+
+impl Default for SendBudget {
+    fn default() -> Self {
+        let semaphore = |bytes: usize| Arc::new(Semaphore::new(bytes / UNIT_BYTES));
+        Self(Arc::new(Shared {
+            short: semaphore(SHORT_BUDGET_BYTES),
+            long: semaphore(LONG_BUDGET_BYTES),
+            began: Instant::now(),
+            looked_ms: AtomicU64::new(0),
+            clients: Mutex::default(),
+        }))
+    }
+}
+
+impl SendBudget {
+    /// Room for so many bytes, if there is some now.
+    ///
+    /// # Errors
+    /// There is none: clients do not take what they asked for.
+    pub fn try_acquire(&self, bytes: usize) -> Result<Permit, Overload> {
+        let (room, units) = self.of(bytes);
+        match Arc::clone(room).try_acquire_many_owned(units) {
+            Ok(permit) => Ok(Permit::new(permit, bytes)),
+            Err(_) => {
+                self.disconnect_idle();
+                Err(Overload::Untaken)
+            }
+        }
+    }
+
+    /// The same, as soon as there is some.
+    async fn room(&self, bytes: usize) -> Option<Permit> {
+        let (room, units) = self.of(bytes);
+        let mut permit = std::pin::pin!(Arc::clone(room).acquire_many_owned(units));
+        loop {
+            tokio::select! {
+                biased;
+                permit = &mut permit => return Some(Permit::new(permit.ok()?, bytes)),
+                () = tokio::time::sleep(LOOK_INTERVAL) => self.disconnect_idle(),
+            }
+        }
+    }
+
+    /// Whether half of the room for what is short is taken.
+    pub(super) fn is_scarce(&self) -> bool {
+        self.0.short.available_permits() < SHORT_BUDGET_BYTES / UNIT_BYTES / 2
+    }
+
+    /// Makes something of a length for a client. If there is no room for it, it is made again once there is.
+    ///
+    /// # Errors
+    /// Those of `make`.
+    pub(super) async fn make<T, E>(
+        &self,
+        mut make: impl FnMut() -> Result<(T, usize), E>,
+    ) -> Result<(T, Option<Permit>), E> {
+        let mut room: Option<(Option<Permit>, usize)> = None;
+        loop {
+            let (made, bytes) = make()?;
+            let waited = room.take().filter(|(_, enough)| bytes <= *enough);
+            if let Some((room, _)) = waited {
+                return Ok((made, room));
+            }
+            if let Ok(room) = self.try_acquire(bytes) {
+                return Ok((made, Some(room)));
+            }
+            drop(made);
+            room = Some((self.room(bytes).await, bytes));
+        }
+    }
+
+    /// Follows how an answer is taken. `disconnect` ends the connection.
+    pub fn taker(&self, disconnect: impl Fn() + Send + Sync + 'static) -> Taker {
+        let handed_ms = AtomicU64::new(self.now_ms());
+        let call = Arc::new(Call { handed_ms, disconnect: Box::new(disconnect) });
+        let mut clients = self.0.clients.lock();
+        clients.last_id += 1;
+        let id = clients.last_id;
+        clients.calls.insert(id, Arc::clone(&call));
+        drop(clients);
+        Taker { send_budget: self.clone(), id, call }
+    }
+
+    fn of(&self, bytes: usize) -> (&Arc<Semaphore>, u32) {
+        let long = bytes > SHORT_BYTES_MAX;
+        let (room, most) =
+            if long { (&self.0.long, LONG_BUDGET_BYTES) } else { (&self.0.short, SHORT_BUDGET_BYTES) };
+        (room, (bytes.clamp(LEAST_BYTES, most) / UNIT_BYTES) as u32)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.0.began.elapsed().as_millis() as u64 + 1
+    }
+
+    /// Goes through all calls, so once in a while only, however many find no room.
+    fn disconnect_idle(&self) {
+        let now_ms = self.now_ms();
+        let looked_ms = self.0.looked_ms.load(Ordering::Relaxed);
+        if looked_ms != 0 && now_ms.saturating_sub(looked_ms) < LOOK_INTERVAL.as_millis() as u64 {
+            return;
+        }
+        self.0.looked_ms.store(now_ms, Ordering::Relaxed);
+        let is_idle = |call: &&Arc<Call>| {
+            let handed_ms = call.handed_ms.load(Ordering::Relaxed);
+            handed_ms != 0 && now_ms.saturating_sub(handed_ms) >= WAIT_TIMEOUT.as_millis() as u64
+        };
+        let idle: Vec<Arc<Call>> = self.0.clients.lock().calls.values().filter(is_idle).cloned().collect();
+        if !idle.is_empty() {
+            tracing::debug!(calls = idle.len(), "clients that take no answers are disconnected");
+        }
+        idle.iter().for_each(|call| (call.disconnect)());
+    }
+}
+
+impl Permit {
+    fn new(permit: OwnedSemaphorePermit, bytes: usize) -> Self {
+        Self { _permit: permit, _holding: Holding::new(Component::Outbox, bytes) }
+    }
+}
+
+impl Taker {
+    /// The client was handed a part of the answer.
+    pub fn handed(&self) {
+        self.call.handed_ms.store(self.send_budget.now_ms(), Ordering::Relaxed);
+    }
+
+    /// It has taken all that it was handed.
+    pub fn took(&self) {
+        self.call.handed_ms.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Taker {
+    fn drop(&mut self) {
+        self.send_budget.0.clients.lock().calls.remove(&self.id);
+    }
+}
+
+/// What is ready for a client, in order. The room of each comes back when the client asks for the next.
+pub struct Ready<T> {
+    items: mpsc::Receiver<(T, Option<Permit>)>,
+    last: Option<Permit>,
+}
+
+/// Something for a client, and its room.
+pub(super) type Outgoing<T> = mpsc::Sender<(T, Option<Permit>)>;
+
+impl<T> Ready<T> {
+    /// So many may wait.
+    pub(super) fn new(waiting_max: usize) -> (Outgoing<T>, Self) {
+        let (sender, items) = mpsc::channel(waiting_max);
+        (sender, Self { items, last: None })
+    }
+}
+
+impl<T> Stream for Ready<T> {
+    type Item = T;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        self.last = None;
+        let next = ready!(self.items.poll_recv(cx));
+        Poll::Ready(next.map(|(item, room)| {
+            self.last = room;
+            item
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::atomic::AtomicBool;
+
+    use futures::StreamExt as _;
+
+    use super::*;
+
+    const LONG: usize = 16 * 1024 * 1024;
+
+    fn all(send_budget: &SendBudget, bytes: usize) -> Vec<Permit> {
+        std::iter::from_fn(|| send_budget.try_acquire(bytes).ok()).collect()
+    }
+
+    async fn waits(future: Pin<&mut impl Future>) -> bool {
+        tokio::time::timeout(WAIT_TIMEOUT, future).await.is_err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_clients_do_not_take_is_bounded_and_the_long_has_its_own_room() {
+        let send_budget = SendBudget::default();
+        let long = all(&send_budget, LONG);
+        assert_eq!(long.len() * LONG, LONG_BUDGET_BYTES);
+        let short = all(&send_budget, 1);
+        assert_eq!(short.len() * LEAST_BYTES, SHORT_BUDGET_BYTES);
+        drop((long, short));
+        assert!(send_budget.try_acquire(usize::MAX).is_ok(), "whatever is longest has room");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn room_comes_back_when_the_next_is_asked_for_and_nothing_is_kept_meanwhile() {
+        let send_budget = SendBudget::default();
+        let (sender, mut ready) = Ready::new(1);
+        let mut rooms = all(&send_budget, LONG);
+        sender.send(((), rooms.pop())).await.expect("it is open");
+        let made = RefCell::new(Vec::new());
+        let make = || {
+            let item = Arc::new(());
+            made.borrow_mut().push(Arc::downgrade(&item));
+            Ok::<_, ()>((item, LONG))
+        };
+        let kept = || made.borrow().iter().map(|item| item.strong_count()).collect::<Vec<_>>();
+        let mut second = std::pin::pin!(send_budget.make(make));
+        assert!(waits(second.as_mut()).await);
+        assert!(ready.next().await.is_some());
+        assert!(waits(second.as_mut()).await, "the client may not have it yet");
+        assert_eq!(kept(), [0]);
+        assert!(futures::poll!(ready.next()).is_pending());
+        let (_item, room) = second.await.expect("it is made");
+        assert!(room.is_some());
+        assert_eq!(kept(), [0, 1], "it was made again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_takes_nothing_is_disconnected_while_others_wait_and_only_then() {
+        let send_budget = SendBudget::default();
+        let taker = || {
+            let gone = Arc::new(AtomicBool::new(false));
+            let says = Arc::clone(&gone);
+            (send_budget.taker(move || says.store(true, Ordering::Relaxed)), gone)
+        };
+        let [idle, slow, done] = [taker(), taker(), taker()];
+        done.0.took();
+        tokio::time::advance(100 * WAIT_TIMEOUT).await;
+        slow.0.handed();
+        let gone = |of: &(Taker, Arc<AtomicBool>)| of.1.load(Ordering::Relaxed);
+        let mut rooms = all(&send_budget, LONG);
+        assert!(gone(&idle) && !gone(&slow) && !gone(&done));
+        let mut waits = std::pin::pin!(send_budget.room(LONG));
+        assert!(tokio::time::timeout(WAIT_TIMEOUT - LOOK_INTERVAL, &mut waits).await.is_err());
+        assert!(!gone(&slow));
+        assert!(tokio::time::timeout(2 * LOOK_INTERVAL, &mut waits).await.is_err());
+        assert!(gone(&slow) && !gone(&done));
+        rooms.pop();
+        assert!(waits.await.is_some());
+    }
+}

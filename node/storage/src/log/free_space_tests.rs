@@ -1,0 +1,176 @@
+//! A log whose volume runs full, as its runner tells.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use super::*;
+use crate::disk::{DiskRunner, Inline, Running, Volume};
+use crate::space::Bound;
+use crate::testing::{counting, id, member, record, runtime};
+
+const MIB: u64 = 1 << 20;
+
+/// A volume with so many bytes left. Waits are short.
+#[derive(Clone, Default)]
+struct Small(Arc<AtomicU64>);
+
+impl DiskRunner for Small {
+    fn run(&self, name: &str, actor: BoxFuture<'static, ()>) -> Running {
+        Inline.run(name, actor)
+    }
+
+    fn pause(&self, d: Duration) -> BoxFuture<'static, ()> {
+        Inline.pause(d / 100)
+    }
+
+    fn volume(&self, _path: &Path) -> Volume {
+        let free_bytes = self.0.load(Ordering::Relaxed);
+        Volume { free_bytes, total_bytes: 1 << 40, writes_in_place: true, ..Volume::default() }
+    }
+}
+
+fn open(dir: &DataDir, volume: &Small) -> (Log, Arc<AtomicUsize>) {
+    let (on_fatal, failures) = counting();
+    let segment = SegmentSize { min_bytes: 4 * MIB, max_bytes: 4 * MIB };
+    let options = LogOptions { reserve_bytes: MIB, segment, on_fatal, ..LogOptions::default() };
+    let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());
+    (Log::open(dir, options, &runner).unwrap(), failures)
+}
+
+/// Appends records of 100 KB until one is not on disk in time; the index of the last that is.
+async fn fill(log: &ShardLog, mut next: u64) -> u64 {
+    loop {
+        log.append(vec![record(1, next, 100_000)], Box::new(drop)).unwrap();
+        let durable = tokio::time::timeout(Duration::from_millis(500), log.wait_durable(next));
+        if durable.await.is_err() {
+            return next - 1;
+        }
+        next += 1;
+    }
+}
+
+#[test]
+fn a_full_volume_is_waited_for_and_what_is_purged_is_room_again() {
+    runtime().block_on(async {
+        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        volume.0.store(1 << 40, Ordering::Relaxed);
+        let dir = member(tmp.path());
+        let (log, failures) = open(&dir, &volume);
+        let shard = log.shard(0).unwrap();
+        for index in 0..6 {
+            shard.append(vec![record(1, index, 100_000)], Box::new(|r| r.unwrap())).unwrap();
+            shard.wait_durable(index).await.unwrap();
+        }
+        volume.0.store(0, Ordering::Relaxed);
+        shard.look();
+        let room = shard.room();
+        assert!(room.free_bytes > 3 * MIB && room.admits(0) && room.bound == Bound::Volume, "{room:?}");
+        let last = fill(&shard, 6).await;
+        assert!(last > 35, "the segment is used to its end: {last}");
+        let room = shard.room();
+        assert!(room.waiting && !room.admits(0) && room.free_bytes < MIB, "{room:?}");
+        assert!((100_000..=shard.queued_bytes()).contains(&shard.writing_bytes()), "that write is under way");
+        volume.0.store(64 * MIB, Ordering::Relaxed);
+        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1)).await.unwrap().unwrap();
+        assert!(!shard.room().waiting);
+        volume.0.store(0, Ordering::Relaxed);
+        let last = fill(&shard, last + 2).await;
+        assert!(shard.room().waiting);
+        // The purge goes ahead of what waits, and what waits finds segments, though the volume has nothing.
+        shard.purge(id(1, last - 5)).unwrap();
+        tokio::time::timeout(Duration::from_secs(20), shard.wait_durable(last + 1)).await.unwrap().unwrap();
+        let room = shard.room();
+        assert!(!room.waiting && room.free_bytes > 3 * MIB && room.admits(0), "{room:?}");
+        assert_eq!((failures.load(Ordering::SeqCst), shard.queued_bytes()), (0, 0));
+    });
+}
+
+/// The MiB of the segments after each purge of a log of 16 MiB, which passes that bound further each time.
+async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
+    let (tmp, volume) = (tempfile::tempdir().unwrap(), Small(Arc::new(volume_bytes.into())));
+    let (dir, segment) = (member(tmp.path()), SegmentSize { min_bytes: MIB, max_bytes: MIB });
+    let options =
+        LogOptions { segment, steady_bytes: segment.steady_bytes(16 * MIB), ..LogOptions::default() };
+    let log = Log::open(&dir, options, &(Arc::new(volume) as Arc<dyn DiskRunner>)).unwrap();
+    let (shard, mut sizes, mut passes) = (log.shard(0).unwrap(), Vec::new(), 0);
+    for index in 0.. {
+        shard.append(vec![record(1, index, 100_000)], Box::new(drop)).unwrap();
+        shard.wait_durable(index).await.unwrap();
+        if shard.bytes() > 16 * MIB + passes * MIB / 2 {
+            shard.purge(shard.index_leaving(8 * MIB).unwrap()).unwrap();
+            passes += 1;
+        } else if sizes.len() < passes as usize && shard.bytes() > 12 * MIB {
+            let files = std::fs::read_dir(dir.log_path())
+                .unwrap()
+                .map(|file| file.unwrap().metadata().unwrap().len());
+            sizes.push(files.sum::<u64>() / MIB);
+        }
+        if sizes.len() == 5 {
+            break;
+        }
+    }
+    log.close().await;
+    sizes
+}
+
+#[test]
+fn the_files_keep_their_size_from_the_first_purge_on_where_the_volume_has_ample_room() {
+    runtime().block_on(async {
+        assert_eq!(sizes_after_purges(1 << 40).await, [20; 5]);
+        assert!(sizes_after_purges(8 * MIB).await[0] < 20);
+    });
+}
+
+#[test]
+fn a_log_that_is_closed_while_it_waits_for_room_has_not_failed() {
+    runtime().block_on(async {
+        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        let dir = member(tmp.path());
+        volume.0.store(5 * MIB, Ordering::Relaxed);
+        let (log, failures) = open(&dir, &volume);
+        volume.0.store(0, Ordering::Relaxed);
+        let shard = log.shard(0).unwrap();
+        let told = Arc::new(Mutex::new(Vec::new()));
+        for index in 0..2 {
+            let told = Arc::clone(&told);
+            let done = move |result: Result<(), Error>| told.lock().push(result);
+            shard.append(vec![record(1, index, 3_500_000)], Box::new(done)).unwrap();
+            let durable = tokio::time::timeout(Duration::from_millis(200), shard.wait_durable(index)).await;
+            assert_eq!(durable.is_ok(), index == 0, "there is room for one");
+        }
+        assert!(shard.room().waiting);
+        log.stop_waiting_for_space();
+        tokio::time::timeout(Duration::from_secs(5), log.close())
+            .await
+            .expect("nobody waits for room any more");
+        assert_eq!(*told.lock(), [Ok(()), Err(Error::Closed)]);
+        assert_eq!(failures.load(Ordering::SeqCst), 0);
+    });
+}
+
+#[test]
+fn what_is_owed_counts_against_the_volume_and_the_quota() {
+    runtime().block_on(async {
+        let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
+        volume.0.store(100 * MIB, Ordering::Relaxed);
+        let dir = member(tmp.path());
+        let runner: Arc<dyn DiskRunner> = Arc::new(volume.clone());
+        let options = LogOptions { max_bytes: 20 * MIB, reserve_bytes: 99 * MIB, ..LogOptions::default() };
+        let shard = Log::open(&dir, options, &runner).unwrap().shard(0).unwrap();
+        let room = shard.room();
+        assert_eq!((room.bound, room.reserve_bytes), (Bound::Volume, 99 * MIB));
+        let before = room.free_bytes;
+        shard.append(vec![record(1, 0, 1_000_000)], Box::new(|r| r.unwrap())).unwrap();
+        let owed = before - shard.room().free_bytes;
+        assert!((1_000_000..1_001_000).contains(&owed), "{owed}");
+        volume.0.store(500 * MIB, Ordering::Relaxed);
+        shard.look();
+        let room = shard.room();
+        assert_eq!((room.bound, room.reserve_bytes), (Bound::Quota, 2 * MIB));
+        assert!(room.free_bytes < 20 * MIB - 1_000_000);
+    });
+}
