@@ -103,7 +103,7 @@ impl Node {
             bootstrap: config.bootstrap.clone(),
             transport: parts.transport.clone(),
         };
-        let identity = authenticate(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
+        let identity = resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
         let me = as_member(identity, &parts, &started.place);
         started.peer_api.set_identity(me.clone());
         let (log, shard, mut tasks) = match start_shard(&config, &parts, &dir, &me, &started, members).await {
@@ -310,7 +310,7 @@ fn as_member(identity: Identity, parts: &Components, place: &Place) -> Me {
 }
 
 /// Who this node is: from its directory, or from the cluster that forms.
-async fn authenticate(
+async fn resolve_identity(
     config: &Config,
     parts: &Components,
     dir: &DataDir,

@@ -1,6 +1,6 @@
-//! The record of administrative acts: the last [`ACTS_MAX`] of them, in their order.
+//! The audit log: the last [`ACTS_MAX`] administrative events, in order.
 
-use crate::command::{Act, Action, Actor, Op, RecordAudit, Recorded};
+use crate::command::{Act, Action, Pause, PutNamespace, PutUser, Recorded, Unpark};
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
 use crate::reply::Refusal;
@@ -8,54 +8,40 @@ use crate::store::{Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Ids};
 use crate::tx::Tx;
-use crate::validate;
 
-/// What a command does as an administrative act, and to what: the namespace, empty if it concerns the
-/// cluster, and a name. `None`: it is none.
-pub fn act_of(op: &Op) -> Option<(Act, &str, String)> {
-    let of_sub =
-        |queue: &str, name: &str| format!("{queue}/{}", if name.is_empty() { "default" } else { name });
-    let (act, namespace, subject) = match op {
-        Op::CreateQueue(one) => (Act::CreateQueue, &one.namespace, one.name.clone()),
-        Op::UpdateQueue(one) => (Act::UpdateQueue, &one.namespace, one.name.clone()),
-        Op::Purge(one) => (Act::PurgeQueue, &one.namespace, one.name.clone()),
-        Op::DeleteQueue(one) => (Act::DeleteQueue, &one.namespace, one.name.clone()),
-        Op::CreateSub(one) => (Act::CreateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Op::UpdateSub(one) => (Act::UpdateSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Op::DeleteSub(one) => (Act::DeleteSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Op::Seek(one) => (Act::SeekSubscription, &one.namespace, of_sub(&one.queue, &one.name)),
-        Op::Pause(one) => {
-            let act = if one.paused { Act::PauseSubscription } else { Act::ResumeSubscription };
-            (act, &one.namespace, of_sub(&one.queue, &one.name))
-        }
-        Op::Unpark(one) => {
-            let redrives = one.action == Action::Redrive as i32;
-            let act = if redrives { Act::RedriveMessages } else { Act::DiscardMessages };
-            (act, &one.namespace, of_sub(&one.queue, &one.subscription))
-        }
-        Op::Reschedule(one) => (Act::RescheduleMessage, &one.namespace, one.queue.clone()),
-        Op::PutUser(one) => {
-            let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
-            return Some((change(one.revision == 0, one.user.is_none(), acts), "", one.name.clone()));
-        }
-        Op::PutNamespace(one) => {
-            let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
-            return Some((change(one.revision == 0, one.quotas.is_none(), acts), "", one.name.clone()));
-        }
-        Op::RecordAudit(one) => return Some((one.act(), "", one.subject.clone())),
-        // The daily work of clients.
-        Op::OpenProducer(_)
-        | Op::CloseProducer(_)
-        | Op::Publish(_)
-        | Op::Attach(_)
-        | Op::Credit(_)
-        | Op::Detach(_)
-        | Op::Settle(_)
-        | Op::Transact(_) => return None,
-        // The leader's own. Where somebody has asked for it, a note records that.
-        Op::Tick(_) | Op::GiveNodeIds(_) | Op::RaiseVersion(_) | Op::BeginEpoch(_) => return None,
-    };
-    Some((act, if namespace.is_empty() { "default" } else { namespace }, subject))
+/// The kind of event, its namespace (empty for the cluster) and its subject.
+pub type AuditEvent<'a> = (Act, &'a str, String);
+
+fn or_default(name: &str) -> &str {
+    if name.is_empty() { "default" } else { name }
+}
+
+pub(crate) fn on_queue<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<AuditEvent<'a>> {
+    Some((act, or_default(namespace), queue.to_owned()))
+}
+
+pub(crate) fn on_sub<'a>(act: Act, namespace: &'a str, queue: &str, sub: &str) -> Option<AuditEvent<'a>> {
+    Some((act, or_default(namespace), format!("{queue}/{}", or_default(sub))))
+}
+
+pub(crate) fn pause(op: &Pause) -> Option<AuditEvent<'_>> {
+    let act = if op.paused { Act::PauseSubscription } else { Act::ResumeSubscription };
+    on_sub(act, &op.namespace, &op.queue, &op.name)
+}
+
+pub(crate) fn unpark(op: &Unpark) -> Option<AuditEvent<'_>> {
+    let act = if op.action == Action::Redrive as i32 { Act::RedriveMessages } else { Act::DiscardMessages };
+    on_sub(act, &op.namespace, &op.queue, &op.subscription)
+}
+
+pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
+    let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
+    Some((change(op.revision == 0, op.user.is_none(), acts), "", op.name.clone()))
+}
+
+pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
+    let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
+    Some((change(op.revision == 0, op.quotas.is_none(), acts), "", op.name.clone()))
 }
 
 fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {
@@ -64,15 +50,6 @@ fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Ac
         (true, false) => create,
         (false, false) => update,
     }
-}
-
-/// What is to be recorded of a command, once its outcome is known. Of an unlawful one nothing is: what it
-/// names may be of any length.
-pub(crate) fn begin(by: Option<Actor>, op: &Op) -> Option<Recorded> {
-    let (by, (act, namespace, subject)) = (by?, act_of(op)?);
-    validate(op).ok()?;
-    let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
-    Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
 }
 
 /// Records an act. One that is asked for again, since its user was changed, is not: nothing came of it.

@@ -1,10 +1,10 @@
-//! Applying an entry: the commands in their order, then what is forwarded because of them, then one
-//! assignment for each subscription they touched.
+//! Applies an entry: its commands in order, then the forward rules that they triggered, then one round of
+//! lease assignment for each subscription that they touched.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
-use crate::command::{Caller, Command, Op};
+use crate::command::{Actor, Caller, Command, Op, RecordAudit, Recorded};
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::limits::ENTRY_ROWS;
@@ -15,7 +15,7 @@ use crate::tables::time;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
-use crate::{acts, ops, validate};
+use crate::{acts, ops};
 
 /// What an entry brought about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ fn within<S: Store>(
     // Each command has a verb, or the batch could not have been read.
     for Command { op, caller, by } in batch.commands {
         let Some(op) = op else { continue };
-        let act = acts::begin(by, &op);
+        let act = audit_record(by, &op);
         tx.caller = caller.map_or(0, |caller| caller.user);
         let outcome = match is_permitted(&mut tx, caller)? {
             true => carry_out(&mut tx, op)?,
@@ -92,6 +92,15 @@ fn within<S: Store>(
     Ok(Applied { replies, effects, next_deadline_ms, version, steps, rows })
 }
 
+/// The audit record of a command, still without time and outcome. An invalid command has none, since its
+/// names may be of any length.
+fn audit_record(by: Option<Actor>, op: &Op) -> Option<Recorded> {
+    let (by, (act, namespace, subject)) = (by?, op.audit()?);
+    op.validate().ok()?;
+    let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
+    Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
+}
+
 /// Whether the caller is still the one by whose revision the command was permitted.
 fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<bool, StoreError> {
     match caller {
@@ -111,38 +120,10 @@ fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
 }
 
 fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
-    if let Err(refusal) = validate(&op) {
+    if let Err(refusal) = op.validate() {
         return Ok(Err(refusal));
     }
-    let done = match op {
-        Op::CreateQueue(command) => ops::create_queue(tx, &command),
-        Op::DeleteQueue(command) => ops::delete_queue(tx, &command),
-        Op::OpenProducer(command) => ops::open_producer(tx, &command),
-        Op::CloseProducer(command) => ops::close_producer(tx, command),
-        Op::Publish(command) => ops::publish(tx, command),
-        Op::Attach(command) => ops::attach(tx, command),
-        Op::Credit(command) => ops::credit(tx, command),
-        Op::Detach(command) => ops::detach(tx, command),
-        Op::Settle(command) => ops::settle(tx, &command),
-        Op::Tick(_) => ops::tick(tx),
-        Op::GiveNodeIds(command) => ops::give_node_ids(tx, command),
-        Op::RaiseVersion(command) => ops::raise_version(tx, command),
-        Op::UpdateQueue(command) => ops::update_queue(tx, &command),
-        Op::Purge(command) => ops::purge(tx, &command),
-        Op::CreateSub(command) => ops::create_sub(tx, &command),
-        Op::UpdateSub(command) => ops::update_sub(tx, &command),
-        Op::DeleteSub(command) => ops::delete_sub(tx, &command),
-        Op::Pause(command) => ops::pause(tx, &command),
-        Op::Seek(command) => ops::seek(tx, &command),
-        Op::Reschedule(command) => ops::reschedule(tx, &command),
-        Op::Unpark(command) => ops::unpark(tx, &command),
-        Op::Transact(command) => ops::transact(tx, &command),
-        Op::PutUser(command) => ops::put_user(tx, command),
-        Op::PutNamespace(command) => ops::put_namespace(tx, &command),
-        Op::RecordAudit(_) => Ok(crate::reply::Reply::Done), // it is recorded like every act, and that is all
-        Op::BeginEpoch(command) => ops::begin_epoch(tx, command),
-    };
-    match done {
+    match op.apply(tx) {
         Ok(reply) => Ok(Ok(reply)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
         Err(Stop::Store(error)) => Err(error),

@@ -48,15 +48,15 @@ mod tx;
 mod undo;
 mod validate;
 pub mod versions;
-pub mod weight;
+mod weight;
 pub mod work;
 
-pub use acts::act_of;
+pub use acts::AuditEvent;
 pub use apply::{Applied, apply, apply_as, apply_within};
 pub use memory::MemoryStore;
 pub use names::check_name;
-pub use precheck::{is_limited, precheck};
-pub use validate::{admit, validate};
+pub use precheck::is_limited;
+pub use validate::admit;
 pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of

@@ -1,10 +1,10 @@
-//! What the leader can tell without an entry: that a command would be refused, by a state that it has.
+//! Finds refusals on the leader without spending a log entry.
 //!
-//! A refusal changes nothing, so it need not be ordered among the changes: it is enough that it was right
-//! after everything that had been acknowledged when the command came. Whoever asks sees to that. Not every
-//! refusal is foreseen, only those that come again and again while somebody tries, or that carry much.
+//! A refusal changes nothing, so it need not be ordered in the log. It only has to hold in a state that has
+//! everything acknowledged before the request; the caller ensures that. Only refusals that clients retry in a
+//! loop, or whose requests are large, are prechecked.
 
-use crate::command::{Op, Publish, PublishTo, Transact};
+use crate::command::{Publish, PublishTo, Transact};
 use crate::error::Stop;
 use crate::message::IDENTIFIED;
 use crate::reply::Refusal;
@@ -13,49 +13,6 @@ use crate::subs::capacity::refusal_of;
 use crate::tables::row::{self, Producer, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::{lookup, quotas};
-
-/// Why the state would refuse a command now. Nothing if it would not, or if that is not known before it is
-/// carried out.
-///
-/// # Errors
-/// The store failed.
-pub fn precheck(store: &impl Read, op: &Op) -> Result<Option<Refusal>, StoreError> {
-    let found = match op {
-        Op::Publish(command) => publish(store, command),
-        Op::Transact(command) => transact(store, command),
-        Op::Purge(command) => lookup::queue(store, &command.namespace, &command.name).map(drop),
-        Op::UpdateQueue(command) => lookup::queue(store, &command.namespace, &command.name).map(drop),
-        Op::CreateSub(command) => lookup::queue(store, &command.namespace, &command.queue).map(drop),
-        Op::Reschedule(command) => lookup::queue(store, &command.namespace, &command.queue).map(drop),
-        Op::Attach(command) => sub(store, &command.namespace, &command.queue, &command.subscription),
-        Op::UpdateSub(command) => sub(store, &command.namespace, &command.queue, &command.name),
-        Op::Pause(command) => sub(store, &command.namespace, &command.queue, &command.name),
-        Op::Seek(command) => sub(store, &command.namespace, &command.queue, &command.name),
-        Op::Unpark(command) => sub(store, &command.namespace, &command.queue, &command.subscription),
-        // What is repeated until it has been done: its answer says whether an attempt before it was carried
-        // out, which only the order of commands tells. Or it is small, and rarely refused.
-        Op::CreateQueue(_)
-        | Op::DeleteQueue(_)
-        | Op::DeleteSub(_)
-        | Op::OpenProducer(_)
-        | Op::CloseProducer(_)
-        | Op::Credit(_)
-        | Op::Detach(_)
-        | Op::Settle(_)
-        | Op::Tick(_)
-        | Op::GiveNodeIds(_)
-        | Op::RaiseVersion(_)
-        | Op::PutUser(_)
-        | Op::PutNamespace(_)
-        | Op::RecordAudit(_)
-        | Op::BeginEpoch(_) => Ok(()),
-    };
-    match found {
-        Ok(()) => Ok(None),
-        Err(Stop::Refused(refusal)) => Ok(Some(refusal)),
-        Err(Stop::Store(error)) => Err(error),
-    }
-}
 
 /// Whether a queue or one of its subscriptions has a limit, so that what is published to it may be refused;
 /// nothing if there is no such queue.
@@ -74,7 +31,11 @@ pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Opt
     Ok(Some(has_limit || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0)))
 }
 
-fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<(), Stop> {
+pub(crate) fn queue(store: &impl Read, namespace: &str, queue: &str) -> Result<(), Stop> {
+    lookup::queue(store, namespace, queue).map(drop)
+}
+
+pub(crate) fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<(), Stop> {
     let queue = lookup::queue(store, namespace, queue)?;
     lookup::sub(store, queue, sub).map(drop)
 }
@@ -92,7 +53,7 @@ fn session(store: &impl Read, producer: u64, epoch: u64) -> Result<Option<Produc
     Ok(Some(row))
 }
 
-fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
+pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
     let queue = lookup::queue(store, &command.namespace, &command.queue)?;
     let session = session(store, command.producer, command.epoch)?;
     // What is sent again gets its receipts, whether there is room or not.
@@ -102,7 +63,7 @@ fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
     room(store, queue, command.attributes, &command.lengths)
 }
 
-fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
+pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = session(store, command.producer, command.epoch)?;
     let is_known = row.is_some() && store.get(&key::receipt(command.producer, command.seq))?.is_some();
     if is_known {

@@ -45,7 +45,6 @@ use std::sync::{Arc, OnceLock};
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::Refusal;
-use quorate_machine::{act_of, validate};
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
@@ -302,12 +301,12 @@ impl Service {
 /// permitted costs no entry.
 fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::CheckSkipped) {
-        validate(&op)?;
+        op.validate()?;
     }
     if !planted(Bug::PermissionIgnored) {
         context.permit_command(&op)?;
     }
-    let by = act_of(&op).map(|_| context.principal().by());
+    let by = op.audit().map(|_| context.principal().by());
     Ok(Measured::of(Command { op: Some(op), caller: context.principal().caller(), by })?)
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_machine::command::{Measured, Op};
-use quorate_machine::precheck;
 use quorate_machine::reply::Refusal;
 use quorate_raft::{Leadership, NotDone, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
@@ -108,11 +107,11 @@ impl Shard {
         let Some(op) = command.op().filter(|op| is_foreseen(op, command.bytes())) else {
             return Ok(None);
         };
-        let at_once = precheck(&self.state().read(), op)?;
+        let at_once = op.precheck(&self.state().read())?;
         if at_once.is_none() || planted(Bug::ForeseenWithoutBarrier) {
             return Ok(at_once);
         }
-        let (found, _) = self.read(|state| precheck(state, op)).await?;
+        let (found, _) = self.read(|state| op.precheck(state)).await?;
         Ok(found?)
     }
 

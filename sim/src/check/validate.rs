@@ -5,7 +5,6 @@
 use prost::Message as _;
 use quorate_machine::command::Batch;
 use quorate_machine::limits::ENTRY_BYTES_MAX;
-use quorate_machine::validate;
 use quorate_node::shards::proposal::Limits;
 
 use super::log::CommittedLog;
@@ -27,7 +26,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
             let what = format!("entry {index} of {} commands has {} bytes", commands.len(), bytes.len());
             report.safety("P8", CHECK, entry.at, what);
         }
-        for refusal in commands.iter().filter_map(|command| validate(command.op.as_ref()?).err()) {
+        for refusal in commands.iter().filter_map(|command| command.op.as_ref()?.validate().err()) {
             report.safety("P12", CHECK, entry.at, format!("entry {index} has what is refused: {refusal}"));
         }
     }

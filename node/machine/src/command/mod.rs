@@ -1,4 +1,4 @@
-//! What an entry of the log holds: a batch of commands, stamped with the leader's time.
+//! The contents of a log entry: a batch of commands, stamped with the leader's time.
 //!
 //! The encoding is protobuf, written by prost from the types below: fields are found by their tags, and byte
 //! fields of a decoded batch are slices of the entry. Tags are frozen. Prost skips unknown ones, so what is
@@ -6,9 +6,10 @@
 
 use bytes::Bytes;
 
+mod access;
 mod act;
-mod ask;
 mod consumer;
+mod declare;
 mod forward;
 mod message;
 mod namespace;
@@ -17,11 +18,12 @@ mod queue;
 mod settings;
 mod size;
 mod subscription;
+mod table;
 mod transact;
 mod user;
 
+pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
-pub use ask::Ask;
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};
@@ -31,6 +33,7 @@ pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
 pub use subscription::{CreateSub, DeleteSub, Filter, Pause, Seek, Start, StartKind, UpdateSub};
+pub use table::{Ask, Command, Op};
 pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
     SettleLease, TakeParked, Transact,
@@ -68,106 +71,6 @@ impl Batch {
     pub fn encode(&self) -> Bytes {
         prost::Message::encode_to_vec(self).into()
     }
-}
-
-/// One change of the state.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Command {
-    /// What to do. A batch with a verb that is not known cannot be read.
-    #[prost(
-        oneof = "Op",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
-    )]
-    pub op: Option<Op>,
-    /// Who asked for it; none: the leader itself.
-    #[prost(message, optional, tag = "100")]
-    pub caller: Option<Caller>,
-    /// The same in words, if it is an administrative act.
-    #[prost(message, optional, tag = "101")]
-    pub by: Option<Actor>,
-}
-
-/// The verbs; each is carried out by the file of its name in `ops/`.
-#[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Op {
-    /// Creates a queue.
-    #[prost(message, tag = "1")]
-    CreateQueue(CreateQueue),
-    /// Deletes a queue and what it holds.
-    #[prost(message, tag = "2")]
-    DeleteQueue(DeleteQueue),
-    /// Opens or resumes a producer session, fencing its former holder.
-    #[prost(message, tag = "3")]
-    OpenProducer(OpenProducer),
-    /// Ends a producer session.
-    #[prost(message, tag = "4")]
-    CloseProducer(CloseProducer),
-    /// Appends messages to a queue.
-    #[prost(message, tag = "5")]
-    Publish(Publish),
-    /// Opens or resumes a consumer session.
-    #[prost(message, tag = "6")]
-    Attach(Attach),
-    /// Replaces a consumer's credit.
-    #[prost(message, tag = "7")]
-    Credit(Credit),
-    /// Ends a consumer session and releases its leases.
-    #[prost(message, tag = "8")]
-    Detach(Detach),
-    /// Acknowledges, returns or extends leases.
-    #[prost(message, tag = "9")]
-    Settle(Settle),
-    /// Lets time pass: expires leases, readies retries, forgets idle sessions.
-    #[prost(message, tag = "10")]
-    Tick(Tick),
-    /// Gives out ids for new members.
-    #[prost(message, tag = "11")]
-    GiveNodeIds(GiveNodeIds),
-    /// Changes a queue's settings.
-    #[prost(message, tag = "12")]
-    UpdateQueue(UpdateQueue),
-    /// Takes out of a queue what nobody holds.
-    #[prost(message, tag = "13")]
-    Purge(Purge),
-    /// Adds a subscription to a queue.
-    #[prost(message, tag = "14")]
-    CreateSub(CreateSub),
-    /// Changes a subscription's settings.
-    #[prost(message, tag = "15")]
-    UpdateSub(UpdateSub),
-    /// Deletes a subscription and its progress.
-    #[prost(message, tag = "16")]
-    DeleteSub(DeleteSub),
-    /// Pauses or resumes a subscription.
-    #[prost(message, tag = "17")]
-    Pause(Pause),
-    /// Moves a subscription to another position.
-    #[prost(message, tag = "18")]
-    Seek(Seek),
-    /// Cancels a delayed message, or delays it until another time.
-    #[prost(message, tag = "19")]
-    Reschedule(Reschedule),
-    /// Redrives or discards parked messages.
-    #[prost(message, tag = "20")]
-    Unpark(Unpark),
-    /// Settles, publishes and writes keys, all or nothing.
-    #[prost(message, tag = "21")]
-    Transact(Transact),
-    /// Lets leaders write a later version.
-    #[prost(message, tag = "22")]
-    RaiseVersion(RaiseVersion),
-    /// Creates, changes or deletes a user.
-    #[prost(message, tag = "23")]
-    PutUser(PutUser),
-    /// Creates, changes or deletes a namespace.
-    #[prost(message, tag = "24")]
-    PutNamespace(PutNamespace),
-    /// Records an act that was done otherwise.
-    #[prost(message, tag = "25")]
-    RecordAudit(RecordAudit),
-    /// Goes on after data was lost.
-    #[prost(message, tag = "26")]
-    BeginEpoch(BeginEpoch),
 }
 
 /// See [`Op::Tick`].

@@ -7,7 +7,6 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use super::{Batch, Command, Op};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
 use crate::reply::Refusal;
-use crate::weight::weight;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
@@ -27,7 +26,7 @@ impl Measured {
     /// It is longer than any command may be.
     pub fn of(command: impl Into<Command>) -> Result<Self, Refusal> {
         let command = command.into();
-        let weight = command.op.as_ref().map_or(0, weight);
+        let weight = command.op.as_ref().map_or(0, Op::weight);
         let bytes = command.encoded_len();
         Refusal::unless_at_most("request", bytes, COMMAND_BYTES_MAX, "bytes encoded")?;
         Ok(Self { command, bytes, weight })
@@ -38,7 +37,7 @@ impl Measured {
         1 + encoded_len_varint(self.bytes as u64) + self.bytes
     }
 
-    /// Rows that it may touch: see [`weight`].
+    /// Rows that it may touch: see [`Op::weight`].
     pub fn weight(&self) -> u64 {
         self.weight
     }

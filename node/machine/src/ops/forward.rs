@@ -65,7 +65,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         Some(step) if copies > 0 => step.end = copies,
         _ => tx.steps.truncate(begun), // there were only bodies
     }
-    leave(tx, fresh)?;
+    complete(tx, fresh)?;
     forget_bodies(tx, until)
 }
 
@@ -85,7 +85,7 @@ fn oldest(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
 
 /// Leaves messages to the next entries, behind those that wait already. So many may wait; of others no copy
 /// is made.
-fn leave<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(), StoreError> {
+fn complete<S: Store>(tx: &mut Tx<'_, S>, fresh: VecDeque<Unsent>) -> Result<(), StoreError> {
     if fresh.is_empty() {
         return Ok(());
     }

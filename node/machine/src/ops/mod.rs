@@ -1,5 +1,5 @@
-//! The verbs, one file each, of commands that are [`crate::validate()`]. An operation checks everything before
-//! it writes anything, so that a refused command changes nothing.
+//! The handlers of operations, one file each. A handler gets a validated operation, and checks everything
+//! else before it writes, so that a refused command changes nothing.
 
 mod append;
 mod attach;
@@ -15,6 +15,7 @@ mod forward;
 mod garbage;
 mod give_node_ids;
 mod open_producer;
+mod producer_session;
 mod publish;
 mod put;
 mod put_namespace;

@@ -8,7 +8,7 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, Messages, push};
-use super::close_producer::{current, current_in};
+use super::producer_session::{current, current_in};
 use crate::command::Publish;
 use crate::error::{Done, Stop};
 use crate::limits::{PRODUCER_UNACKED_MAX, RECEIPTS_DROPPED_MIN};

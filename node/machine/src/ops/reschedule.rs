@@ -52,7 +52,7 @@ fn take_out<S: Store>(tx: &mut Tx<'_, S>, position: u64, found: Vec<(SubId, Run)
         let part = runs::take(tx, sub, &run, position, position + 1)?;
         tx.touch(sub);
         trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
-        leave(tx, sub, &part, Why::Done)?;
+        complete(tx, sub, &part, Why::Done)?;
     }
     Ok(())
 }

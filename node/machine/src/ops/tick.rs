@@ -9,7 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
-use super::close_producer::forget_producer;
+use super::producer_session::forget_producer;
 use super::{garbage, put, unpark};
 use crate::error::Done;
 use crate::limits::TICK_ROWS;

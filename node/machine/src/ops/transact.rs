@@ -12,7 +12,7 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, Messages};
-use super::close_producer::{current, current_in};
+use super::producer_session::{current, current_in};
 use super::ranges::Range;
 use super::{put, require, reschedule, settle};
 use crate::command::{PublishTo, SettleLease, TakeParked, Transact};

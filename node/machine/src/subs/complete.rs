@@ -20,7 +20,12 @@ pub(crate) enum Why {
 }
 
 /// The messages of a run, which is gone already from the rows and the counters, leave.
-pub(crate) fn leave<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run, why: Why) -> Result<(), StoreError> {
+pub(crate) fn complete<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+    why: Why,
+) -> Result<(), StoreError> {
     leave_all(tx, sub, &[(*run, why)])
 }
 
@@ -49,7 +54,7 @@ pub(crate) fn let_go<S: Store>(
     why: Why,
 ) -> Result<(), StoreError> {
     take_out(tx, sub, run, (from, to))?;
-    leave(tx, sub, &run.part(from, to), why)
+    complete(tx, sub, &run.part(from, to), why)
 }
 
 /// Takes the part `from..to` of a run out of everything, whatever state it is in.

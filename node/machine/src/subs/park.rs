@@ -118,7 +118,7 @@ pub(crate) fn discard<S: Store>(
     to: u64,
 ) -> Result<(), StoreError> {
     let part = take(tx, sub, run, from, to)?;
-    leave(tx, sub, &part, Why::Discarded)
+    complete(tx, sub, &part, Why::Discarded)
 }
 
 /// A parked message is done, and what it held up goes on. False if it is not parked by itself.
@@ -154,7 +154,7 @@ pub(crate) fn discard_key<S: Store>(
         let run = runs::at(&tx.rows, id.sub, position)?.ok_or_else(|| lanes::lost(id, position))?;
         let part = runs::take(tx, id.sub, &run, position, position + 1)?;
         lanes::remove(tx, id, position, State::Waiting)?;
-        leave(tx, id.sub, &part, Why::Discarded)?;
+        complete(tx, id.sub, &part, Why::Discarded)?;
         discarded += 1;
         from = position + 1;
     }

@@ -170,7 +170,7 @@ pub(crate) fn leave_leased<S: Store>(
     why: Why,
 ) -> Result<(), StoreError> {
     unlease(tx, sub, part)?;
-    leave(tx, sub, part, why)
+    complete(tx, sub, part, why)
 }
 
 /// Leased messages are about to leave: their keys go on without them.

@@ -325,7 +325,7 @@ fn drop_stretch<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, from: u64, to: u64) ->
     if at < to {
         end_tail(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
-        complete::leave(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Dropped)?;
+        complete::complete(tx, sub, &Run::fresh(at, to - at, State::Ready), Why::Dropped)?;
         tx.touch(sub);
     }
     Ok(())

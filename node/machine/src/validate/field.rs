@@ -17,12 +17,12 @@ pub(super) fn namespace(name: &str) -> Result<(), Refusal> {
     Name::or_default("namespace", name).map(drop)
 }
 
-pub(super) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Result<(), Refusal> {
+pub(crate) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Result<(), Refusal> {
     namespace(namespace_name)?;
     Name::of(field, name).map(drop)
 }
 
-pub(super) fn sub(
+pub(crate) fn sub(
     namespace_name: &str,
     queue_name: &str,
     (field, name): (&'static str, &str),

@@ -7,7 +7,7 @@ use crate::limits::{
 };
 use crate::reply::Refusal;
 
-pub(super) fn publish(command: &Publish) -> Result<(), Refusal> {
+pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
     queue(&command.namespace, "queue", &command.queue)?;
     batch(&command.lengths, command.messages.len())?;
     let has_session = command.producer != 0 || command.epoch != 0;
@@ -33,7 +33,7 @@ pub(super) fn batch(lengths: &[u32], bytes: usize) -> Result<(), Refusal> {
 
 /// How many ranges and reasons there are. The ranges are judged one by one when they are carried out: some
 /// may be refused, and others not.
-pub(super) fn settle(command: &Settle) -> Result<(), Refusal> {
+pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
     ranges("ranges", command.ranges.iter())?;
     reasons(&command.reasons)
 }

@@ -1,9 +1,8 @@
-//! What a command may say, whatever the state is: names, counts, lengths, ranges of numbers.
+//! Validates operations without the state: names, counts, lengths and ranges.
 //!
-//! The leader asks before it proposes, so that nothing unlawful costs an entry; [`crate::apply`] asks again,
-//! so that it depends on nobody. Here is the only place where such things are looked at: the verbs of `ops/`
-//! rely on it. What is inside of messages is looked at when they are taken in, by [`admit`]; and each range
-//! of a settle is judged on its own when it is applied.
+//! The leader validates before it proposes, so an invalid request costs no entry. [`crate::apply`] validates
+//! again, and `ops/` relies on that. Message contents are checked on admission by [`admit`], and each range
+//! of a settle is checked when it is applied.
 
 mod content;
 mod field;
@@ -13,10 +12,14 @@ mod user;
 
 pub use content::admit;
 pub(crate) use content::deliver_at;
+pub(crate) use field::{queue, sub};
+pub(crate) use messages::{publish, settle};
+pub(crate) use transact::transact;
+pub(crate) use user::put_user;
 
 use crate::command::{
-    Action, Attach, CreateQueue, CreateSub, Credit, Op, OpenProducer, PutNamespace, Reschedule, Start,
-    StartKind, Unpark, UpdateQueue, UpdateSub,
+    Action, Attach, CreateQueue, CreateSub, Credit, OpenProducer, PutNamespace, RecordAudit, Reschedule,
+    Seek, Start, StartKind, Unpark, UpdateQueue, UpdateSub,
 };
 use crate::limits::{
     CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, PRODUCER_HOLDER_BYTES,
@@ -26,57 +29,16 @@ use crate::ops::{credit_bytes, session_timeout_ms, ttl_ms};
 use crate::reply::Refusal;
 use crate::subs::{filter, forward};
 use crate::{routes, settings};
-use field::{at_most, invalid, namespace, queue, sub};
+use field::{at_most, invalid, namespace};
 
-/// Whether a command may be proposed: the refusal names the field and what it may be.
-///
-/// # Errors
-/// [`Refusal::Invalid`], and nothing else.
-pub fn validate(op: &Op) -> Result<(), Refusal> {
-    match op {
-        Op::CreateQueue(command) => create_queue(command),
-        Op::UpdateQueue(command) => update_queue(command),
-        Op::DeleteQueue(command) => queue(&command.namespace, "name", &command.name),
-        Op::Purge(command) => queue(&command.namespace, "name", &command.name),
-        Op::OpenProducer(command) => open_producer(command),
-        Op::CloseProducer(_)
-        | Op::Detach(_)
-        | Op::Tick(_)
-        | Op::GiveNodeIds(_)
-        | Op::BeginEpoch(_)
-        | Op::RaiseVersion(_) => Ok(()),
-        Op::Publish(command) => messages::publish(command),
-        Op::Attach(command) => attach(command),
-        Op::Credit(command) => credit(command),
-        Op::Settle(command) => messages::settle(command),
-        Op::CreateSub(command) => create_sub(command),
-        Op::UpdateSub(command) => update_sub(command),
-        Op::DeleteSub(command) => sub(&command.namespace, &command.queue, ("name", &command.name)),
-        Op::Pause(command) => sub(&command.namespace, &command.queue, ("name", &command.name)),
-        Op::Seek(command) => {
-            sub(&command.namespace, &command.queue, ("name", &command.name))?;
-            start(&command.to)
-        }
-        Op::Reschedule(command) => reschedule(command),
-        Op::Unpark(command) => unpark(command),
-        Op::Transact(command) => transact::transact(command),
-        Op::PutUser(command) => user::put_user(command),
-        Op::PutNamespace(command) => put_namespace(command),
-        Op::RecordAudit(command) => {
-            let most = NODE_NAME_BYTES_MAX as u64;
-            at_most("subject", command.subject.len() as u64, most, "bytes")
-        }
-    }
-}
-
-fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
+pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
     if Name::of("name", &command.name)? == Name::DEFAULT && command.quotas.is_none() {
         return invalid("name", "the namespace default is always there");
     }
     Ok(())
 }
 
-fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
+pub(crate) fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
     let resolved = settings::resolve(&command.settings)?;
     let of_queue = settings::resolve_queue(&command.queue)?;
@@ -86,13 +48,13 @@ fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
     routes::check(&command.routes)
 }
 
-fn update_queue(command: &UpdateQueue) -> Result<(), Refusal> {
+pub(crate) fn update_queue(command: &UpdateQueue) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
     settings::resolve_queue(&command.queue)?;
     routes::check(&command.routes)
 }
 
-fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
+pub(crate) fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
     queue(&command.namespace, "queue", &command.queue)?;
     Name::of("name", &command.name)?;
     settings::resolve(&command.settings)?;
@@ -101,7 +63,7 @@ fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
     start(&command.start)
 }
 
-fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
+pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, ("name", &command.name))?;
     settings::resolve(&command.settings)?;
     filter::check(command.filter.as_ref())?;
@@ -115,7 +77,7 @@ fn start(start: &Start) -> Result<(), Refusal> {
     }
 }
 
-fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
+pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
     namespace(&command.namespace)?;
     ProducerName::of(&command.session)?;
     let given = command.holder.len();
@@ -125,7 +87,7 @@ fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
     ttl_ms(command.ttl_ms).map(drop)
 }
 
-fn attach(command: &Attach) -> Result<(), Refusal> {
+pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
     SessionName::of(&command.session)?;
     at_most("name", command.name.len() as u64, CONSUMER_LABEL_BYTES_MAX as u64, "bytes")?;
@@ -134,16 +96,16 @@ fn attach(command: &Attach) -> Result<(), Refusal> {
     session_timeout_ms(command.session_timeout_ms).map(drop)
 }
 
-fn credit(command: &Credit) -> Result<(), Refusal> {
+pub(crate) fn credit(command: &Credit) -> Result<(), Refusal> {
     at_most("credit", command.credit.into(), CREDIT_MAX.into(), "messages")
 }
 
-fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
+pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
     queue(&command.namespace, "queue", &command.queue)?;
     field::message(command.position, &command.id)
 }
 
-fn unpark(command: &Unpark) -> Result<(), Refusal> {
+pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
     if !matches!(Action::try_from(command.action), Ok(Action::Redrive | Action::Discard)) {
         return invalid("action", "is not known");
@@ -156,4 +118,13 @@ fn unpark(command: &Unpark) -> Result<(), Refusal> {
     let key_bytes = selector.key.as_ref().map_or(0, |key| key.len() as u64);
     at_most("selector", key_bytes, MESSAGE_KEY_BYTES_MAX as u64, "bytes of a key")?;
     filter::check(selector.filter.as_ref()).map(drop)
+}
+
+pub(crate) fn seek(command: &Seek) -> Result<(), Refusal> {
+    sub(&command.namespace, &command.queue, ("name", &command.name))?;
+    start(&command.to)
+}
+
+pub(crate) fn record_audit(command: &RecordAudit) -> Result<(), Refusal> {
+    at_most("subject", command.subject.len() as u64, NODE_NAME_BYTES_MAX as u64, "bytes")
 }

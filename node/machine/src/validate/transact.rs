@@ -14,7 +14,7 @@ use crate::names::{KvKey, Name};
 use crate::ops::Range;
 use crate::reply::Refusal;
 
-pub(super) fn transact(command: &Transact) -> Result<(), Refusal> {
+pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     namespace(&command.namespace)?;
     let has_session = command.producer != 0 || command.epoch != 0;
     if has_session && command.seq == 0 {

@@ -13,7 +13,7 @@ use crate::limits::{
 use crate::names::Name;
 use crate::reply::Refusal;
 
-pub(super) fn put_user(command: &PutUser) -> Result<(), Refusal> {
+pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
     Name::of("name", &command.name)?;
     let Some(user) = &command.user else { return Ok(()) };
     at_most("user", user.encoded_len() as u64, USER_BYTES_MAX as u64, "bytes")?;

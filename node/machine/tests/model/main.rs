@@ -8,9 +8,6 @@ mod cases;
 mod explained;
 mod forward;
 mod namespaces;
-#[path = "../suite/common/op_names.rs"]
-#[allow(dead_code, reason = "each test uses its part")]
-mod op_names;
 mod ops;
 mod parked;
 mod publish;
@@ -23,8 +20,7 @@ mod tally;
 mod transact;
 mod users;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ops::Input;
@@ -35,7 +31,7 @@ use quorate_machine::command::{Batch, Command, Op};
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::reply::Outcome;
 use quorate_machine::work::{Kind, Step};
-use quorate_machine::{MemoryStore, apply_within, check, digest, precheck, read, validate};
+use quorate_machine::{MemoryStore, apply_within, check, digest, read};
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
@@ -126,9 +122,9 @@ impl Machine {
     /// Before an entry: its first command is refused if that is foreseen, and as everybody would if it is
     /// unlawful.
     fn prechecks(&self, op: &Op, expected: &Outcome, tally: &mut Tally) -> Result<(), String> {
-        let foreseen = precheck(&self.store, op).map_err(|error| format!("the store failed: {error}"))?;
+        let foreseen = op.precheck(&self.store).map_err(|error| format!("the store failed: {error}"))?;
         *tally.entry("foreseen").or_default() += u64::from(foreseen.is_some());
-        let invalid = validate(op).err().map(Err);
+        let invalid = op.validate().err().map(Err);
         if let Some(invalid) = invalid.filter(|invalid| view::reply(invalid) != view::reply(expected)) {
             return Err(format!("it is {invalid:?}, and the model says {expected:?}"));
         }
@@ -214,8 +210,6 @@ fn failed(problem: String) -> TestCaseError {
     TestCaseError::fail(problem)
 }
 
-static VERBS: LazyLock<BTreeSet<String>> = LazyLock::new(op_names::all);
-
 /// Carries out entries by the model and, if there is one, by the machine.
 fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
     let (mut naive, mut names) = (Naive::default(), rules::Names::default());
@@ -229,10 +223,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         for op in &entry.ops {
             let op = op.resolve(&naive);
             verbs.push(op.clone());
-            // Only the run without a machine is there to count, and naming a verb takes time.
-            if machine.is_none() {
-                tally::add(tally, VERBS.get(&op_names::name(&op)).expect("it is declared"), 1);
-            }
+            tally::add(tally, op.name(), 1);
             let mut after = None;
             if let Some(machine) = machine.as_ref().filter(|machine| machine.is_asked(&op)) {
                 let (steps, store) = machine.steps(clock_ms, &verbs).map_err(failed)?;
@@ -330,7 +321,7 @@ fn the_search_meets_every_case() {
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();
     assert!(rare.is_empty(), "{rare:?} of {tally:#?}");
-    let missing: Vec<&String> = VERBS.iter().filter(|op| !tally.contains_key(op.as_str())).collect();
+    let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !tally.contains_key(name)).collect();
     assert!(
         missing.is_empty(),
         "the model draws none of these, so it holds nothing against them: {missing:?}"

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::common::{Clock, World, attach, held_singly, op_names, untimed};
+use crate::common::{Clock, World, attach, held_singly, untimed};
 use bytes::Bytes;
 use quorate_machine::command::{
     Action, CreateQueue, CreateSub, Credit, DeleteSub, Detach, Op, Order, Outcome, Pause, Publish, PublishTo,
@@ -227,7 +227,7 @@ const FEW_ROWS: [&str; 10] = [
     "CloseProducer",
     "CreateQueue",
     "GiveNodeIds",
-    "Note",
+    "RecordAudit",
     "OpenProducer",
     "PutNamespace",
     "PutUser",
@@ -238,9 +238,8 @@ const FEW_ROWS: [&str; 10] = [
 #[test]
 fn every_verb_has_a_case_or_touches_few_rows() {
     let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
-    let known: BTreeSet<String> =
-        cases.map(|op| op_names::name(&op)).chain(FEW_ROWS.map(str::to_owned)).collect();
-    let missing: Vec<String> = op_names::all().difference(&known).cloned().collect();
+    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).collect();
+    let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !known.contains(name)).collect();
     assert!(
         missing.is_empty(),
         "add one at its largest to `cases` here, or name it in `FEW_ROWS`: {missing:?}"

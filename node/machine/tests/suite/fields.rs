@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use quorate_machine::FORMAT_VERSION;
+use quorate_machine::command::Op;
 
 fn at(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -37,6 +38,27 @@ fn fields(source: &str) -> BTreeSet<String> {
     found
 }
 
+/// The fields that the table of operations generates.
+fn operations() -> Vec<String> {
+    let tags: Vec<String> = Op::ALL.iter().map(|(tag, _)| tag.to_string()).collect();
+    let list = format!("Command #[prost(oneof = \"Op\",tags = \"{}\")] pub op: Option<Op>,", tags.join(", "));
+    let each =
+        Op::ALL.iter().map(|(tag, name)| format!("Op #[prost(message, tag = \"{tag}\")] {name}({name}),"));
+    each.chain([list]).collect()
+}
+
+/// Rust names are not stored, so a type may be renamed. The golden file keeps the name it was released with.
+fn with_released_names(field: &str) -> String {
+    const RELEASED: [(&str, &str); 5] =
+        [("Op", "Verb"), ("op", "verb"), ("Actor", "By"), ("RecordAudit", "Note"), ("Tombstone", "Former")];
+    let released = |part: &str| {
+        let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
+        let old = RELEASED.iter().find(|(new, _)| *new == word).map_or(word, |(_, old)| old);
+        format!("{old}{}", &part[word.len()..])
+    };
+    field.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_').map(released).collect()
+}
+
 #[test]
 fn what_a_version_has_is_written_down() {
     let mut files: Vec<PathBuf> = std::fs::read_dir(at("src/command"))
@@ -58,6 +80,9 @@ fn what_a_version_has_is_written_down() {
     let found: BTreeSet<String> = files
         .iter()
         .flat_map(|file| fields(&std::fs::read_to_string(file).expect("a source file")))
+        .filter(|field| !field.contains('$')) // the macro's placeholders
+        .chain(operations())
+        .map(|field| with_released_names(&field))
         .collect();
     let written: String = found.iter().map(|field| format!("{field}\n")).collect();
     let path = at(&format!("tests/golden/v{FORMAT_VERSION}.fields"));

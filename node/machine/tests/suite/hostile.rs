@@ -15,7 +15,7 @@ use quorate_machine::command::{
 use quorate_machine::message::{Message, attributes};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::{Read, Store, StoreError};
-use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited, precheck, validate};
+use quorate_machine::{ApplyError, MemoryStore, apply, check, is_limited};
 
 /// A state with something of everything in it.
 fn lived_in() -> World {
@@ -165,11 +165,6 @@ fn transacted() -> Transact {
 #[test]
 fn the_valid_verbs_are_all_verbs() {
     crate::common::op_names::assert_every(valid(), "add one that finds what it names to `valid` here");
-    let (declared, read) = crate::common::op_names::tags();
-    assert_eq!(
-        declared, read,
-        "left: tags of `Verb`; right: those that `Command` reads, and it drops any other"
-    );
 }
 
 /// Rows but for replicated time and the digest.
@@ -322,12 +317,12 @@ fn what_is_foreseen_is_what_happens() {
         Op::Pause(Pause { queue: "jobs".into(), name: "nobody".into(), ..Pause::default() }),
         Op::Publish(publish("nowhere", (0, 0), 0, &["x"])),
     ];
-    assert_eq!(valid().iter().find_map(|op| validate(op).err()), None);
+    assert_eq!(valid().iter().find_map(|op| op.validate().err()), None);
     for op in refused().into_iter().chain(valid()).chain(strange) {
         let mut world = lived_in();
-        let told = precheck(&world.store, &op).expect("memory works");
+        let told = op.precheck(&world.store).expect("memory works");
         let reply = world.one(op.clone());
-        if let (Some(refusal), Ok(())) = (told, validate(&op)) {
+        if let (Some(refusal), Ok(())) = (told, op.validate()) {
             assert_eq!(reply, Err(refusal), "{op:?}");
             foreseen += 1;
         }
@@ -346,14 +341,14 @@ fn a_full_queue_is_foreseen_and_a_repeat_is_not_refused() {
     let session = (opened.producer, opened.epoch);
     assert_eq!(is_limited(&world.store, "", "jobs").ok(), Some(Some(true)));
     let two = Op::Publish(publish("jobs", session, 1, &["a", "b"]));
-    assert_eq!(precheck(&world.store, &two).ok(), Some(None));
+    assert_eq!(two.precheck(&world.store).ok(), Some(None));
     world.one(two.clone()).expect("room for two");
     let third = Op::Publish(publish("jobs", session, 3, &["c"]));
     let full = Refusal::QueueFull { what: "messages", holds: 2, more: 1, limit: 2 };
-    assert_eq!(precheck(&world.store, &third).ok(), Some(Some(full)));
-    assert_eq!(precheck(&world.store, &two).ok(), Some(None), "it has its receipt");
+    assert_eq!(third.precheck(&world.store).ok(), Some(Some(full)));
+    assert_eq!(two.precheck(&world.store).ok(), Some(None), "it has its receipt");
     let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
-    let told = precheck(&world.store, &fenced).ok().flatten();
+    let told = fenced.precheck(&world.store).ok().flatten();
     assert!(matches!(told, Some(Refusal::ProducerFenced { .. })), "{told:?}");
 }
 

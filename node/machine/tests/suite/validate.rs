@@ -2,6 +2,7 @@
 
 use crate::common::{World, holder, publish};
 use bytes::Bytes;
+use quorate_machine::MemoryStore;
 use quorate_machine::command::{
     Condition, CreateQueue, CreateSub, DeleteQueue, DeleteSub, Filter, LeaseRange, Op, OpenProducer, Order,
     Outcome, Pause, Publish, PublishTo, Purge, Put, Require, Reschedule, Seek, Settle, SettleLease,
@@ -9,7 +10,6 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::Header;
 use quorate_machine::reply::Refusal;
-use quorate_machine::{MemoryStore, validate};
 
 /// Rows but for replicated time and the digest.
 fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
@@ -108,7 +108,7 @@ fn invalid() -> Vec<(Op, &'static str)> {
 #[test]
 fn what_is_unlawful_is_refused_before_it_is_looked_at_and_when_it_is_applied() {
     for (op, expected) in invalid() {
-        let refusal = validate(&op).expect_err("unlawful");
+        let refusal = op.validate().expect_err("unlawful");
         assert!(
             matches!(refusal, Refusal::Invalid { field, .. } if field == expected),
             "{refusal} of {expected}"

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Condition, Forward, Grant, Op, Permission, PublishTo, Require, Resource, Transact,
+    Access, Condition, Forward, Grant, Op, Permission, PublishTo, Require, Resource, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_terms::pattern;
@@ -106,47 +106,33 @@ impl Principal {
         if !matches!(self, Self::User(_)) {
             return Ok(());
         }
-        let manage = |queue| self.to(namespace, Permission::Manage, Subject::Queue(queue));
-        // Whoever gives a queue a route gets what others publish.
+        match op.access() {
+            Access::Queue(permission, queue) => self.to(namespace, permission, Subject::Queue(queue)),
+            Access::Namespace(permission) => self.to(namespace, permission, Subject::Some),
+            Access::Messages(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
+            Access::Transaction(one) => self.permit_transaction(namespace, one),
+            Access::User(name) => self.permit(namespace, Need::Self_(name)),
+            Access::Session => Ok(()),
+            Access::ClusterAdmin => self.permit(namespace, Need::Admin),
+        }?;
+        // A route gives the queue what others publish.
         let routes = |routes: &[String]| {
             routes
                 .iter()
                 .try_for_each(|route| self.to(namespace, Permission::Consume, Subject::Subjects(route)))
         };
-        // Whoever has a subscription forward publishes by that.
+        // A forward rule publishes on the user's behalf.
         let forward = |rules: &Forward| {
             rules
                 .queues()
                 .try_for_each(|queue| self.to(namespace, Permission::Publish, Subject::Queue(queue)))
         };
         match op {
-            Op::CreateQueue(one) => {
-                manage(&one.name).and_then(|()| routes(&one.routes)).and_then(|()| forward(&one.forward))
-            }
-            Op::UpdateQueue(one) => manage(&one.name).and_then(|()| routes(&one.routes)),
-            Op::DeleteQueue(one) => manage(&one.name),
-            Op::Purge(one) => manage(&one.name),
-            Op::CreateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
-            Op::UpdateSub(one) => manage(&one.queue).and_then(|()| forward(&one.forward)),
-            Op::DeleteSub(one) => manage(&one.queue),
-            Op::Pause(one) => manage(&one.queue),
-            Op::Seek(one) => manage(&one.queue),
-            Op::Reschedule(one) => manage(&one.queue),
-            Op::Unpark(one) => self.to(namespace, Permission::Redrive, Subject::Queue(&one.queue)),
-            Op::OpenProducer(_) => self.to(namespace, Permission::Publish, Subject::Some),
-            Op::Publish(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
-            Op::Attach(one) => self.to(namespace, Permission::Consume, Subject::Queue(&one.queue)),
-            Op::Transact(one) => self.permit_transaction(namespace, one),
-            Op::PutUser(one) => self.permit(namespace, Need::Self_(&one.name)),
-            // They name a session that only its own stream knows, and that was permitted when it was opened.
-            Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => Ok(()),
-            // No client asks for the others.
-            Op::PutNamespace(_)
-            | Op::RecordAudit(_)
-            | Op::Tick(_)
-            | Op::GiveNodeIds(_)
-            | Op::BeginEpoch(_)
-            | Op::RaiseVersion(_) => self.permit(namespace, Need::Admin),
+            Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.forward)),
+            Op::UpdateQueue(one) => routes(&one.routes),
+            Op::CreateSub(one) => forward(&one.forward),
+            Op::UpdateSub(one) => forward(&one.forward),
+            _ => Ok(()),
         }
     }
 

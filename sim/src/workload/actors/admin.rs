@@ -13,9 +13,7 @@ use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AdminPlan, ProducerPlan, QueuePlan};
 use crate::workload::verbs::open_producer::Open;
 use crate::workload::verbs::{
-    Consumer, ack, attach, backup, close_producer, create_queue, delete_queue, detach, drain, list_queues,
-    members, open_producer, publish, raise_version, remove_member, show_queue, status, transfer_leader,
-    upkeep, version,
+    Consumer, ack, attach, backup, create_queue, drain, open_producer, publish, simple, upkeep,
 };
 
 const WAIT: Duration = Duration::from_millis(300);
@@ -26,22 +24,22 @@ pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
         // What a call answers stands in the history.
         match rng.below(16) {
             0 => {
-                drop(members::call(&cx).await);
-                drop(version::call(&cx).await);
+                drop(simple::members(&cx).await);
+                drop(simple::version(&cx).await);
             }
-            1 => drop(status::call(&cx).await),
-            2 => drop(list_queues::call(&cx).await),
-            3 => drop(show_queue::call(&cx, &name).await),
+            1 => drop(simple::status(&cx).await),
+            2 => drop(simple::list_queues(&cx).await),
+            3 => drop(simple::show_queue(&cx, &name).await),
             4 => drop(create_queue::call(&cx, rng.pick(&cx.shared.plan.queues)).await), // idempotent
             5 => drop(create_queue::call(&cx, &create_queue::sample(&mut rng, "-no-name")).await),
             6 | 7 => drop(create_queue::call(&cx, &create_queue::sample(&mut rng, &name)).await),
-            8 => drop(delete_queue::call(&cx, &name).await),
+            8 => drop(simple::delete_queue(&cx, &name).await),
             9 => {
-                drop(remove_member::call(&cx, "nobody").await);
-                drop(raise_version::call(&cx).await);
+                drop(simple::remove_member(&cx, "nobody").await);
+                drop(simple::raise_version(&cx).await);
             }
             10 => {
-                drop(transfer_leader::call(&cx).await);
+                drop(simple::transfer_leader(&cx).await);
                 let name = format!("n{}", rng.between(1, 3));
                 drop(drain::call(&cx, &name, rng.percent(30)).await);
             }
@@ -82,7 +80,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         in_order = take(cx, rng, name, consumer).await;
     }
     if rng.percent(60) {
-        let _ = delete_queue::call(cx, name).await; // the history has it
+        let _ = simple::delete_queue(cx, name).await; // the history has it
     }
     if rng.percent(60) {
         send(cx, rng, &open, &plan).await;
@@ -92,11 +90,11 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
             take(cx, rng, name, &mut consumer).await;
         }
         if rng.percent(50) {
-            let _ = detach::call(cx, name, consumer).await;
+            let _ = simple::detach(cx, name, consumer).await;
         }
     }
     if rng.percent(50) {
-        let _ = close_producer::call(cx, open).await;
+        let _ = simple::close_producer(cx, open).await;
     }
 }
 

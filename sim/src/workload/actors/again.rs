@@ -14,8 +14,8 @@ use crate::workload::outbox::Outbox;
 use crate::workload::plan::{AgainPlan, ProducerPlan, QueuePlan, TTL_LONG_MS};
 use crate::workload::verbs::open_producer::Open;
 use crate::workload::verbs::{
-    Consumer, Delivery, ack, attach, create_queue, delete_queue, detach, extend, open_producer, publish,
-    release, retry, transact,
+    Consumer, Delivery, ack, attach, create_queue, extend, open_producer, publish, release, retry, simple,
+    transact,
 };
 
 /// Deleted and made again.
@@ -67,7 +67,7 @@ async fn create(cx: &Cx, name: &str) {
 /// Deletes a queue and makes it again, at once or when somebody misses it.
 async fn make_again(cx: &Cx, rng: &mut Rng) {
     let queue = *rng.pick(&MADE_AGAIN);
-    let _ = delete_queue::call(cx, queue).await; // the history has it
+    let _ = simple::delete_queue(cx, queue).await; // the history has it
     if rng.percent(60) {
         create(cx, queue).await;
     }
@@ -195,6 +195,6 @@ async fn leave(cx: &Cx, rng: &mut Rng, own: &mut Own) {
     if let Some((queue, consumer)) = own.consumer.take()
         && rng.percent(60)
     {
-        let _ = detach::call(cx, queue, consumer).await; // the history has it
+        let _ = simple::detach(cx, queue, consumer).await; // the history has it
     }
 }

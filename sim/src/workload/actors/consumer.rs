@@ -9,7 +9,7 @@ use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::cx::{Cx, LOOK};
 use crate::workload::plan::{ConsumerPlan, QueuePlan};
-use crate::workload::verbs::{Consumer, attach, create_queue, credit, detach};
+use crate::workload::verbs::{Consumer, attach, create_queue, credit, simple};
 
 /// How it leaves a session.
 enum Left {
@@ -25,7 +25,7 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
         if let Some(mut consumer) = begin(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, Left::ByPlan) && !rng.percent(plan.abandon_percent) {
-                let _ = detach::call(&cx, &queue.name, consumer).await; // the history has it
+                let _ = simple::detach(&cx, &queue.name, consumer).await; // the history has it
             }
         }
         cx.think(&mut rng, plan.away_ms).await;

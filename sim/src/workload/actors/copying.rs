@@ -8,7 +8,7 @@ use quorate_client::{Message, QueueSettings};
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::CopyingPlan;
-use crate::workload::verbs::{purge, transact};
+use crate::workload::verbs::{simple, transact};
 
 /// Drained by nobody: see `everything`.
 pub(crate) const FROM: &str = "model-copied";
@@ -20,7 +20,7 @@ pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
             0 => create(&cx).await,
             1..=4 => publish(&cx, &mut rng).await,
             // What is copied stays copied.
-            5 => drop(purge::call(&cx, TO).await),
+            5 => drop(simple::purge(&cx, TO).await),
             _ => copy(&cx, &mut rng).await,
         }
         cx.think(&mut rng, plan.every_ms).await;

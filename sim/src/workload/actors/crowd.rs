@@ -14,7 +14,7 @@ use crate::interpose;
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::CrowdPlan;
-use crate::workload::verbs::{delete_queue, purge, seek, transact, unpark};
+use crate::workload::verbs::{simple, transact, unpark};
 
 /// Nobody else's; the end of a run deletes it like those of [`super::everything`].
 const QUEUE: &str = "model-crowd";
@@ -58,17 +58,17 @@ async fn crowd(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
     publish(cx, plan, rng, order == DeliveryOrder::Key, common).await;
     match together {
         0..=3 => cx.pause(at + WAIT).await,
-        4 => drop(purge::call(cx, QUEUE).await),
-        5 => drop(seek::call(cx, QUEUE, "default").await),
-        6 => drop(delete_queue::call(cx, QUEUE).await),
+        4 => drop(simple::purge(cx, QUEUE).await),
+        5 => drop(simple::seek(cx, QUEUE, "default").await),
+        6 => drop(simple::delete_queue(cx, QUEUE).await),
         _ => {
             take(cx, plan, rng).await;
             drop(unpark::call(cx, QUEUE, "default", &Selector::default(), (rng.percent(70), 0)).await);
         }
     }
     if rng.percent(60) {
-        drop(purge::call(cx, DEAD).await);
-        drop(purge::call(cx, QUEUE).await);
+        drop(simple::purge(cx, DEAD).await);
+        drop(simple::purge(cx, QUEUE).await);
     }
 }
 
@@ -146,5 +146,5 @@ async fn long(cx: &Cx, plan: &CrowdPlan, rng: &mut Rng) {
         let _ = cx.bounded(producer.close()).await; // the replay knows what came of it
     };
     futures::join!(join_all(transactions), sends);
-    drop(purge::call(cx, QUEUE).await);
+    drop(simple::purge(cx, QUEUE).await);
 }

@@ -9,7 +9,7 @@ use super::everything::is_everything;
 use super::{Without, fill, next};
 use crate::workload::cx::Cx;
 use crate::workload::settle::settled;
-use crate::workload::verbs::{ack, attach, delete_queue, detach, list_queues, peek, stat, unpark};
+use crate::workload::verbs::{ack, attach, peek, simple, unpark};
 
 const CREDIT: u32 = 200;
 const SESSION_TIMEOUT_MS: u64 = 10_000;
@@ -20,11 +20,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Ends when all is empty.
 pub(crate) async fn run(cx: Cx) {
     loop {
-        if let Ok(queues) = list_queues::call(&cx).await {
+        if let Ok(queues) = simple::list_queues(&cx).await {
             let names = queues.into_iter().map(|queue| queue.name);
             // Delayed, parked and paused messages have nobody to wait for.
             let (others, names): (Vec<String>, Vec<String>) = names.partition(|name| is_everything(name));
-            join_all(others.iter().map(|name| delete_queue::call(&cx, name))).await;
+            join_all(others.iter().map(|name| simple::delete_queue(&cx, name))).await;
             join_all(names.iter().map(|name| empty(&cx, name))).await;
             if all_empty(&cx, &names).await {
                 cx.shared.set_drained();
@@ -49,7 +49,7 @@ async fn empty(cx: &Cx, queue: &str) {
                     return;
                 }
             }
-            Err(Without::Nothing) => match stat::call(cx, queue).await {
+            Err(Without::Nothing) => match simple::stat(cx, queue).await {
                 Ok(stat) if stat.length + stat.unseen == 0 => break,
                 // Too many consumers in a row died with them in hand, and nobody else takes them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
@@ -59,7 +59,7 @@ async fn empty(cx: &Cx, queue: &str) {
             Err(Without::Over) => return,
         }
     }
-    let _ = detach::call(cx, queue, consumer).await; // the history has it
+    let _ = simple::detach(cx, queue, consumer).await; // the history has it
 }
 
 /// Redrives only messages that it has seen parked: the checks know them from the peek in the history.
@@ -74,7 +74,7 @@ async fn redrive(cx: &Cx, queue: &str) {
 
 async fn all_empty(cx: &Cx, queues: &[String]) -> bool {
     for queue in queues {
-        if !stat::call(cx, queue).await.is_ok_and(|stat| stat.length + stat.unseen == 0) {
+        if !simple::stat(cx, queue).await.is_ok_and(|stat| stat.length + stat.unseen == 0) {
             return false;
         }
     }

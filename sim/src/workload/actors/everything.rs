@@ -16,9 +16,8 @@ use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::EverythingPlan;
 use crate::workload::verbs::{
-    Consumer, Delivery, create_subscription, delete_queue, delete_subscription, explain, list_consumers,
-    list_producers, list_subscriptions, move_parked, park, pause, purge, read, reschedule, seek, trace,
-    unpark, update_queue, update_subscription,
+    Consumer, Delivery, create_subscription, move_parked, read, reschedule, simple, unpark, update_queue,
+    update_subscription,
 };
 
 const WAIT: Duration = Duration::from_millis(200);
@@ -45,38 +44,38 @@ pub(super) async fn run(cx: Cx, plan: EverythingPlan, mut rng: Rng) {
         // What a call answers stands in the history.
         match rng.below(40) {
             0 | 1 => drop(create(&cx, &mut rng, (queue, other)).await),
-            2 if rng.percent(20) => drop(delete_queue::call(&cx, queue).await),
+            2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
             2..=4 => {
                 let (name, settings) = (some_sub(&mut rng), settings(&mut rng, other));
                 drop(create_subscription::call(&cx, queue, name, &settings).await);
             }
             5 => match rng.below(4) {
-                0 => drop(list_subscriptions::call(&cx, queue).await),
-                1 => drop(list_producers::call(&cx).await),
+                0 => drop(simple::list_subscriptions(&cx, queue).await),
+                1 => drop(simple::list_producers(&cx).await),
                 2 => {
                     let name = some_sub(&mut rng);
-                    drop(explain::call(&cx, queue, name).await);
-                    drop(list_consumers::call(&cx, queue, name).await);
+                    drop(simple::explain(&cx, queue, name).await);
+                    drop(simple::list_consumers(&cx, queue, name).await);
                 }
                 _ => {
                     let (position, count) = (rng.between(1, 40), rng.between(0, 20));
                     drop(read::call(&cx, queue, position, count).await);
-                    drop(trace::call(&cx, queue, position).await);
+                    drop(simple::trace(&cx, queue, position).await);
                 }
             },
             6 => {
                 let lease_ms = rng.magnitude(100, 5000);
                 drop(update_subscription::call(&cx, queue, some_sub(&mut rng), lease_ms).await);
             }
-            7 => drop(delete_subscription::call(&cx, queue, some_sub(&mut rng)).await),
-            8 | 9 => drop(pause::call(&cx, queue, some_sub(&mut rng), rng.percent(30)).await),
-            10 => drop(seek::call(&cx, queue, some_sub(&mut rng)).await),
+            7 => drop(simple::delete_subscription(&cx, queue, some_sub(&mut rng)).await),
+            8 | 9 => drop(simple::pause(&cx, queue, some_sub(&mut rng), rng.percent(30)).await),
+            10 => drop(simple::seek(&cx, queue, some_sub(&mut rng)).await),
             11 => {
                 let ttl_ms = if rng.percent(50) { 0 } else { rng.magnitude(100, 8000) };
                 let retain = rng.percent(50).then(|| retain(&mut rng));
                 drop(update_queue::call(&cx, queue, ttl_ms, retain).await);
             }
-            12 if rng.percent(30) => drop(purge::call(&cx, queue).await),
+            12 if rng.percent(30) => drop(simple::purge(&cx, queue).await),
             12..=15 => {
                 let in_ms = rng.percent(60).then(|| rng.magnitude(1, 4000));
                 let message = match rng.percent(30) {
@@ -289,7 +288,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
         6 => drop(cx.bounded(delivery.release()).await),
         7 => drop(cx.bounded(delivery.extend(after)).await),
         8 => delivery.settle_later(Outcome::Retry { after, reason: String::new() }),
-        _ => drop(park::call(cx, queue, delivery).await),
+        _ => drop(simple::park(cx, queue, delivery).await),
     }
 }
 

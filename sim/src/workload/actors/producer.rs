@@ -12,7 +12,7 @@ use crate::workload::cx::Cx;
 use crate::workload::outbox::{Letter, Outbox, Told};
 use crate::workload::plan::{ProducerPlan, QueuePlan, TTL_LONG_MS};
 use crate::workload::verbs::open_producer::Open;
-use crate::workload::verbs::{close_producer, create_queue, open_producer, publish};
+use crate::workload::verbs::{create_queue, open_producer, publish, simple};
 
 /// How often it tries to resolve what is open once the work is over.
 const LAST_TRIES: u32 = 10;
@@ -148,7 +148,7 @@ impl Producer {
     }
 
     async fn close(&mut self, open: Open) {
-        if close_producer::call(&self.cx, open).await.is_ok() {
+        if simple::close_producer(&self.cx, open).await.is_ok() {
             self.outbox.borrow_mut().closed();
         }
     }

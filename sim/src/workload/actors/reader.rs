@@ -7,7 +7,7 @@ use quorate_client::QueueStat;
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::ReaderPlan;
-use crate::workload::verbs::{list_queues, members, peek, show_queue, stat, status};
+use crate::workload::verbs::{peek, simple};
 
 pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
     let mut names: Vec<String> = cx.shared.plan.queues.iter().map(|queue| queue.name.clone()).collect();
@@ -20,7 +20,7 @@ pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
         // What a call answers stands in the history; only what the next one builds on is kept.
         match rng.below(20) {
             0..=7 => {
-                if let Ok(stat) = stat::call(&cx, &queue).await {
+                if let Ok(stat) = simple::stat(&cx, &queue).await {
                     seen.insert(queue, stat);
                 }
             }
@@ -29,16 +29,16 @@ pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
                 let _ = peek::call(&cx, &queue, what).await;
             }
             14 | 15 => {
-                let _ = show_queue::call(&cx, &queue).await;
+                let _ = simple::show_queue(&cx, &queue).await;
             }
             16 => {
-                let _ = members::call(&cx).await;
+                let _ = simple::members(&cx).await;
             }
             17 => {
-                let _ = status::call(&cx).await;
+                let _ = simple::status(&cx).await;
             }
             _ => {
-                if let Ok(queues) = list_queues::call(&cx).await
+                if let Ok(queues) = simple::list_queues(&cx).await
                     && !queues.is_empty()
                 {
                     names = queues.into_iter().map(|queue| queue.name).collect();

@@ -6,7 +6,7 @@ use quorate_client::QueueSettings;
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::SchedulingPlan;
-use crate::workload::verbs::{delete_schedule, list_schedules, purge, put_schedule};
+use crate::workload::verbs::simple;
 
 /// Drained by nobody: see `everything`.
 const QUEUE: &str = "model-scheduled";
@@ -24,19 +24,19 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
             // A name is never used again: its first time could be the last one of its former schedule.
             1..=3 if names.len() < SCHEDULES_MAX => {
                 names.push(format!("s{}", cx.shared.next_body()));
-                drop(put_schedule::call(&cx, &names[names.len() - 1], QUEUE, "new").await);
+                drop(simple::put_schedule(&cx, &names[names.len() - 1], QUEUE, "new").await);
             }
             4 | 5 if !names.is_empty() => {
                 let name: &String = rng.pick(&names);
                 let text = cx.shared.next_body().to_string();
-                drop(put_schedule::call(&cx, name, QUEUE, &text).await);
+                drop(simple::put_schedule(&cx, name, QUEUE, &text).await);
             }
             6 if !names.is_empty() => {
                 let name = names.swap_remove(rng.below(names.len() as u64) as usize);
-                drop(delete_schedule::call(&cx, &name).await);
+                drop(simple::delete_schedule(&cx, &name).await);
             }
-            7 => drop(purge::call(&cx, QUEUE).await),
-            _ => drop(list_schedules::call(&cx).await),
+            7 => drop(simple::purge(&cx, QUEUE).await),
+            _ => drop(simple::list_schedules(&cx).await),
         }
         cx.think(&mut rng, plan.every_ms).await;
     }

@@ -8,7 +8,7 @@ use quorate_client::Message;
 
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
-use crate::workload::verbs::{Delivery, await_kv, get_kv, list_kv, transact};
+use crate::workload::verbs::{Delivery, simple, transact};
 
 /// Keys that everybody writes.
 const SHARED: [&str; 3] = ["shared/0", "shared/1", "shared/2"];
@@ -21,7 +21,7 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
     }
     if rng.percent(50) {
         let key = *rng.pick(&SHARED);
-        let Ok(seen) = get_kv::call(cx, key).await else { return };
+        let Ok(seen) = simple::get_kv(cx, key).await else { return };
         let version = seen.entries.first().map_or(0, |entry| entry.version);
         transaction = match rng.below(5) {
             0 => transaction.delete(key),
@@ -66,11 +66,11 @@ pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) 
 pub(super) async fn look(cx: &Cx, rng: &mut Rng) {
     let key = *rng.pick(&SHARED);
     match rng.below(4) {
-        0 => drop(list_kv::call(cx, "shared/").await),
+        0 => drop(simple::list_kv(cx, "shared/").await),
         1 => {
             let at_most = Duration::from_millis(rng.magnitude(1, 3000));
-            drop(await_kv::call(cx, key, rng.magnitude(1, 50), at_most).await);
+            drop(simple::await_kv(cx, key, rng.magnitude(1, 50), at_most).await);
         }
-        _ => drop(get_kv::call(cx, key).await),
+        _ => drop(simple::get_kv(cx, key).await),
     }
 }

@@ -8,10 +8,7 @@ use crate::history::Answer;
 use crate::seed::Rng;
 use crate::workload::cx::Cx;
 use crate::workload::plan::UsersPlan;
-use crate::workload::verbs::{
-    audit, can, create_namespace, create_token, create_user, delete_namespace, delete_user, list_namespaces,
-    list_users, revoke_token, show_namespace, update_namespace, update_user, who_am_i,
-};
+use crate::workload::verbs::{simple, update_user};
 use crate::world::{GUEST, ROOT};
 
 /// Drained by nobody: see `everything`.
@@ -29,29 +26,29 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
     while !cx.stopping() {
         match rng.below(32) {
             // The first one closes the cluster to everybody without a token.
-            0 | 1 => drop(create_user::call(&cx, ROOT, vec![Grant::admin()]).await),
-            2 | 3 => drop(create_user::call(&cx, GUEST, vec![some_grant(&mut rng)]).await),
+            0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
+            2 | 3 => drop(simple::create_user(&cx, GUEST, vec![some_grant(&mut rng)]).await),
             4..=9 => {
                 let (grant, gives) = (some_grant(&mut rng), rng.percent(65));
                 drop(update_user::call(&cx, GUEST, grant, gives).await);
             }
-            10 => drop(delete_user::call(&cx, GUEST).await),
+            10 => drop(simple::delete_user(&cx, GUEST).await),
             11 => {
                 let ttl = rng.percent(50).then(|| std::time::Duration::from_millis(rng.magnitude(10, 9000)));
-                drop(create_token::call(&cx, GUEST, ttl).await);
+                drop(simple::create_token(&cx, GUEST, ttl).await);
             }
-            12 => {
-                drop(revoke_token::call(&cx, GUEST, if rng.percent(50) { "known" } else { "another" }).await)
-            }
-            13 if rng.percent(50) => drop(audit::call(&cx).await),
-            13 => drop(list_users::call(&cx).await),
-            14 => drop(who_am_i::call(&guest).await),
-            15 => drop(can::call(&cx, GUEST, QUEUE).await),
-            16 => drop(create_namespace::call(&cx, SHOP, some_quotas(&mut rng)).await),
-            17 => drop(update_namespace::call(&cx, SHOP, some_quotas(&mut rng)).await),
+            12 => drop(
+                simple::revoke_token(&cx, GUEST, if rng.percent(50) { "known" } else { "another" }).await,
+            ),
+            13 if rng.percent(50) => drop(simple::audit(&cx).await),
+            13 => drop(simple::list_users(&cx).await),
+            14 => drop(simple::who_am_i(&guest).await),
+            15 => drop(simple::can(&cx, GUEST, QUEUE).await),
+            16 => drop(simple::create_namespace(&cx, SHOP, some_quotas(&mut rng)).await),
+            17 => drop(simple::update_namespace(&cx, SHOP, some_quotas(&mut rng)).await),
             18 => drop(empty(&cx).await),
-            19 => drop(list_namespaces::call(&guest).await),
-            20 => drop(show_namespace::call(&guest, SHOP).await),
+            19 => drop(simple::list_namespaces(&guest).await),
+            20 => drop(simple::show_namespace(&guest, SHOP).await),
             21..=25 => {
                 let there = Cx { client: guest.client.in_namespace(SHOP), ..guest.clone() };
                 drop(work(&there, QUEUE_THERE, &mut rng).await);
@@ -84,7 +81,7 @@ fn some_quotas(rng: &mut Rng) -> Quotas {
 async fn empty(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
     let gone = cx.manage(QUEUE_THERE, "delete_queue", there.queues().delete(QUEUE_THERE)).await;
-    delete_namespace::call(cx, SHOP).await.and(gone)
+    simple::delete_namespace(cx, SHOP).await.and(gone)
 }
 
 /// What a user does who may not always.

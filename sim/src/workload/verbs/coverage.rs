@@ -1,9 +1,11 @@
-//! Every verb of the product has its file here.
+//! Checks that every RPC and operation has a workload.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// What the protocol and the machine offer, and the files that use it.
+use quorate_machine::command::Op;
+
+/// What the protocol and the machine offer, and the files, or functions of `simple.rs`, that use it.
 const USED: &[(&str, &[&str])] = &[
     ("rpc Audit", &["audit"]),
     ("rpc Backup", &["backup"]),
@@ -59,32 +61,32 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc RevokeToken", &["revoke_token"]),
     ("rpc WhoAmI", &["who_am_i"]),
     ("rpc Can", &["can"]),
-    ("Verb::CreateQueue", &["create_queue"]),
-    ("Verb::DeleteQueue", &["delete_queue"]),
-    ("Verb::OpenProducer", &["open_producer"]),
-    ("Verb::CloseProducer", &["close_producer"]),
-    ("Verb::Publish", &["publish"]),
-    ("Verb::Attach", &["attach"]),
-    ("Verb::Credit", &["credit"]),
-    ("Verb::Detach", &["detach"]),
-    ("Verb::Settle", &["ack", "retry", "release", "extend", "park"]),
-    ("Verb::UpdateQueue", &["update_queue"]),
-    ("Verb::Purge", &["purge"]),
-    ("Verb::CreateSub", &["create_subscription"]),
-    ("Verb::UpdateSub", &["update_subscription"]),
-    ("Verb::DeleteSub", &["delete_subscription"]),
-    ("Verb::Pause", &["pause"]),
-    ("Verb::Seek", &["seek"]),
-    ("Verb::Reschedule", &["reschedule"]),
-    ("Verb::Unpark", &["unpark"]),
-    ("Verb::Transact", &["transact"]),
-    ("Verb::Tick", &[]),        // time is nobody's to ask for: the leader proposes it
-    ("Verb::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
-    ("Verb::BeginEpoch", &[]),  // a member that goes on alone writes it: see `quorate_raft::recover`
-    ("Verb::RaiseVersion", &["raise_version"]),
-    ("Verb::PutUser", &["create_user", "update_user", "delete_user", "create_token", "revoke_token"]),
-    ("Verb::PutNamespace", &["create_namespace", "update_namespace", "delete_namespace"]),
-    ("Verb::Note", &["remove_member", "raise_version"]),
+    ("Op::CreateQueue", &["create_queue"]),
+    ("Op::DeleteQueue", &["delete_queue"]),
+    ("Op::OpenProducer", &["open_producer"]),
+    ("Op::CloseProducer", &["close_producer"]),
+    ("Op::Publish", &["publish"]),
+    ("Op::Attach", &["attach"]),
+    ("Op::Credit", &["credit"]),
+    ("Op::Detach", &["detach"]),
+    ("Op::Settle", &["ack", "retry", "release", "extend", "park"]),
+    ("Op::UpdateQueue", &["update_queue"]),
+    ("Op::Purge", &["purge"]),
+    ("Op::CreateSub", &["create_subscription"]),
+    ("Op::UpdateSub", &["update_subscription"]),
+    ("Op::DeleteSub", &["delete_subscription"]),
+    ("Op::Pause", &["pause"]),
+    ("Op::Seek", &["seek"]),
+    ("Op::Reschedule", &["reschedule"]),
+    ("Op::Unpark", &["unpark"]),
+    ("Op::Transact", &["transact"]),
+    ("Op::Tick", &[]),        // time is nobody's to ask for: the leader proposes it
+    ("Op::GiveNodeIds", &[]), // the leader proposes it for a new member: see `faults/process/remove.rs`
+    ("Op::BeginEpoch", &[]),  // a member that goes on alone writes it: see `quorate_raft::recover`
+    ("Op::RaiseVersion", &["raise_version"]),
+    ("Op::PutUser", &["create_user", "update_user", "delete_user", "create_token", "revoke_token"]),
+    ("Op::PutNamespace", &["create_namespace", "update_namespace", "delete_namespace"]),
+    ("Op::RecordAudit", &["remove_member", "raise_version"]),
     ("Outcome::Unspecified", &[]),
     ("Outcome::Ack", &["ack"]),
     ("Outcome::Retry", &["retry"]),
@@ -130,7 +132,7 @@ fn offered() -> BTreeSet<String> {
         offered.extend(rpcs(&text.unwrap()));
     }
     let machine = |file| std::fs::read_to_string(at("../node/machine/src/command").join(file)).unwrap();
-    offered.extend(variants(&machine("mod.rs"), "Verb"));
+    offered.extend(Op::ALL.iter().map(|(_, name)| format!("Op::{name}")));
     offered.extend(variants(&machine("consumer.rs"), "Outcome"));
     offered
 }
@@ -142,7 +144,8 @@ fn every_verb_has_a_workload() {
     let used: BTreeSet<String> =
         USED.iter().flat_map(|(_, files)| files.iter().map(|file| (*file).to_owned())).collect();
     let mut files = names_in("src/workload/verbs", "rs");
-    assert!(files.remove("mod") && files.remove("coverage"));
+    assert!(files.remove("mod") && files.remove("coverage") && files.remove("simple"));
+    files.extend(include_str!("simple.rs").split("async fn ").skip(1).map(word));
     assert_eq!(files, used, "left: files here; right: files named in the table");
 }
 
@@ -150,6 +153,6 @@ fn every_verb_has_a_workload() {
 fn a_new_verb_would_be_seen() {
     assert_eq!(rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"), ["rpc Move"]);
     let source =
-        "pub enum Verb {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";
-    assert_eq!(variants(source, "Verb"), ["Verb::Park", "Verb::Tick"]);
+        "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";
+    assert_eq!(variants(source, "Op"), ["Op::Park", "Op::Tick"]);
 }

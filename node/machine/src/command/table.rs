@@ -1,0 +1,313 @@
+//! The table of operations. One row declares an operation; `declare.rs` generates [`Op`], [`Command`] and the
+//! dispatch from it.
+//!
+//! In a row, `c` is the operation's message:
+//! - `reply`: the typed result for [`Ask`]; absent if no client proposes the operation.
+//! - `validate`: checks that need no state.
+//! - `precheck`: refusals that the leader can find without an entry. `Ok(())` for operations that clients
+//!   repeat until they are done, whose reply depends on the log order, and for small ones that rarely fail.
+//! - `weight`: rows that it may touch; see [`crate::weight`].
+//! - `audit`: the audit event, its namespace and its subject.
+//!
+//! Tags are frozen. A new row needs a new format version: see [`crate::versions`].
+
+use super::Permission::{Consume, Manage, Redrive};
+use super::declare::operations;
+use super::*;
+use crate::acts::{self, AuditEvent};
+use crate::error::{Done, Stop};
+use crate::reply::{
+    Attached, PositionRun, ProducerOpened, QueueCreated, Refusal, Reply, Settled, SubCreated, Transacted,
+    Unparked,
+};
+use crate::store::{Read, Store};
+use crate::tx::Tx;
+use crate::weight::{self, INCREMENTAL, SMALL, WHOLE_ENTRY};
+use crate::{ops, precheck, validate};
+
+operations! {
+    |c, store, tx|
+
+    /// Creates a queue.
+    1 CreateQueue {
+        reply: QueueCreated = Reply::QueueCreated { settings, created, created_at_ms, queue }
+            => QueueCreated { settings, created, created_at_ms, queue },
+        validate: validate::create_queue(c),
+        precheck: Ok(()),
+        apply: ops::create_queue(tx, &c),
+        weight: SMALL,
+        audit: acts::on_queue(Act::CreateQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+
+    /// Deletes a queue and its messages.
+    2 DeleteQueue {
+        reply: () = Reply::Done => (),
+        validate: validate::queue(&c.namespace, "name", &c.name),
+        precheck: Ok(()),
+        apply: ops::delete_queue(tx, &c),
+        weight: WHOLE_ENTRY,
+        audit: acts::on_queue(Act::DeleteQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+
+    /// Opens or resumes a producer session, fencing its previous holder.
+    3 OpenProducer {
+        reply: ProducerOpened = Reply::ProducerOpened(opened) => opened,
+        validate: validate::open_producer(c),
+        precheck: Ok(()),
+        apply: ops::open_producer(tx, &c),
+        weight: SMALL,
+        audit: None,
+        access: Access::Namespace(Permission::Publish),
+    }
+
+    /// Ends a producer session.
+    4 CloseProducer {
+        reply: () = Reply::Done => (),
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::close_producer(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::Session,
+    }
+
+    /// Appends messages to a queue.
+    5 Publish {
+        reply: Vec<PositionRun> = Reply::Published { positions } => positions,
+        validate: validate::publish(c),
+        precheck: precheck::publish(store, c),
+        apply: ops::publish(tx, c),
+        weight: weight::batch(c.lengths.len(), c.attributes),
+        audit: None,
+        access: Access::Messages(c),
+    }
+
+    /// Opens or resumes a consumer session.
+    6 Attach {
+        reply: Attached = Reply::Attached(attached) => attached,
+        validate: validate::attach(c),
+        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.subscription),
+        apply: ops::attach(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::Queue(Consume, &c.queue),
+    }
+
+    /// Replaces a consumer's credit.
+    7 Credit {
+        reply: () = Reply::Done => (),
+        validate: validate::credit(c),
+        precheck: Ok(()),
+        apply: ops::credit(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::Session,
+    }
+
+    /// Ends a consumer session and releases its leases.
+    8 Detach {
+        reply: () = Reply::Done => (),
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::detach(tx, c),
+        weight: INCREMENTAL,
+        audit: None,
+        access: Access::Session,
+    }
+
+    /// Acknowledges, returns or extends leases.
+    9 Settle {
+        reply: Settled = Reply::Settled(settled) => settled,
+        validate: validate::settle(c),
+        precheck: Ok(()),
+        apply: ops::settle(tx, &c),
+        weight: c.ranges.iter().map(weight::range).sum(),
+        audit: None,
+        access: Access::Session,
+    }
+
+    /// Advances time: expires leases, readies retries, ends idle sessions.
+    10 Tick {
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::tick(tx),
+        weight: INCREMENTAL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Allocates ids for new members.
+    11 GiveNodeIds {
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::give_node_ids(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Changes a queue's settings.
+    12 UpdateQueue {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::update_queue(c),
+        precheck: precheck::queue(store, &c.namespace, &c.name),
+        apply: ops::update_queue(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_queue(Act::UpdateQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+
+    /// Removes the messages of a queue that are not leased.
+    13 Purge {
+        reply: () = Reply::Done => (),
+        validate: validate::queue(&c.namespace, "name", &c.name),
+        precheck: precheck::queue(store, &c.namespace, &c.name),
+        apply: ops::purge(tx, &c),
+        weight: WHOLE_ENTRY,
+        audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+
+    /// Adds a subscription to a queue.
+    14 CreateSub {
+        reply: SubCreated = Reply::SubCreated { settings, created } => SubCreated { settings, created },
+        validate: validate::create_sub(c),
+        precheck: precheck::queue(store, &c.namespace, &c.queue),
+        apply: ops::create_sub(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_sub(Act::CreateSubscription, &c.namespace, &c.queue, &c.name),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Changes a subscription's settings.
+    15 UpdateSub {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::update_sub(c),
+        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        apply: ops::update_sub(tx, &c),
+        weight: SMALL,
+        audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Deletes a subscription and its progress.
+    16 DeleteSub {
+        reply: () = Reply::Done => (),
+        validate: validate::sub(&c.namespace, &c.queue, ("name", &c.name)),
+        precheck: Ok(()),
+        apply: ops::delete_sub(tx, &c),
+        weight: WHOLE_ENTRY,
+        audit: acts::on_sub(Act::DeleteSubscription, &c.namespace, &c.queue, &c.name),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Pauses or resumes a subscription.
+    17 Pause {
+        reply: () = Reply::Done => (),
+        validate: validate::sub(&c.namespace, &c.queue, ("name", &c.name)),
+        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        apply: ops::pause(tx, &c),
+        weight: SMALL,
+        audit: acts::pause(c),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Moves a subscription to another position.
+    18 Seek {
+        reply: u64 = Reply::Sought { position } => position,
+        validate: validate::seek(c),
+        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        apply: ops::seek(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::on_sub(Act::SeekSubscription, &c.namespace, &c.queue, &c.name),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Cancels a delayed message, or changes its delivery time.
+    19 Reschedule {
+        reply: () = Reply::Done => (),
+        validate: validate::reschedule(c),
+        precheck: precheck::queue(store, &c.namespace, &c.queue),
+        apply: ops::reschedule(tx, &c),
+        weight: SMALL,
+        audit: acts::on_queue(Act::RescheduleMessage, &c.namespace, &c.queue),
+        access: Access::Queue(Manage, &c.queue),
+    }
+
+    /// Redrives or discards parked messages.
+    20 Unpark {
+        reply: Unparked = Reply::Unparked { messages, job } => Unparked { messages, job },
+        validate: validate::unpark(c),
+        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.subscription),
+        apply: ops::unpark(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::unpark(c),
+        access: Access::Queue(Redrive, &c.queue),
+    }
+
+    /// Settles, publishes and writes keys, all or nothing.
+    21 Transact {
+        reply: Transacted = Reply::Transacted(done) => done,
+        validate: validate::transact(c),
+        precheck: precheck::transact(store, c),
+        apply: ops::transact(tx, &c),
+        weight: weight::transaction(c),
+        audit: None,
+        access: Access::Transaction(c),
+    }
+
+    /// Raises the active format version.
+    22 RaiseVersion {
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::raise_version(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Creates, changes or deletes a user.
+    23 PutUser {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::put_user(c),
+        precheck: Ok(()),
+        apply: ops::put_user(tx, c),
+        weight: SMALL,
+        audit: acts::put_user(c),
+        access: Access::User(&c.name),
+    }
+
+    /// Creates, changes or deletes a namespace.
+    24 PutNamespace {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::put_namespace(c),
+        precheck: Ok(()),
+        apply: ops::put_namespace(tx, &c),
+        weight: SMALL,
+        audit: acts::put_namespace(c),
+        access: Access::ClusterAdmin,
+    }
+
+    /// Records an administrative action that is not an operation itself.
+    25 RecordAudit {
+        reply: () = Reply::Done => (),
+        validate: validate::record_audit(c),
+        precheck: Ok(()),
+        apply: Ok(Reply::Done),
+        weight: SMALL,
+        audit: Some((c.act(), "", c.subject.clone())),
+        access: Access::ClusterAdmin,
+    }
+
+    /// Starts a new epoch after data was lost.
+    26 BeginEpoch {
+        validate: Ok(()),
+        precheck: Ok(()),
+        apply: ops::begin_epoch(tx, c),
+        weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+}

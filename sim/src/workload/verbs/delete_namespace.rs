@@ -1,9 +1,0 @@
-//! Deletes a namespace.
-
-use crate::history::Answer;
-use crate::workload::cx::Cx;
-
-/// Does it.
-pub(crate) async fn call(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_namespace", cx.client.namespaces().delete(name)).await
-}

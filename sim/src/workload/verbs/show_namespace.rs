@@ -1,9 +1,0 @@
-//! Looks at a namespace.
-
-use crate::history::Answer;
-use crate::workload::cx::Cx;
-
-/// Does it.
-pub(crate) async fn call(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "show_namespace", cx.client.namespaces().show(name)).await
-}
