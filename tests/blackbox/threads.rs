@@ -7,14 +7,9 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use crate::harness::{Cluster, Node, s, until};
 
 fn workers(node: &Node) -> usize {
-    named(node, "tokio")
-}
-
-/// How many threads have a name that begins so.
-fn named(node: &Node, prefix: &str) -> usize {
     let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("its threads");
     let names = threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
-    names.filter(|name| name.starts_with(prefix)).count()
+    names.filter(|name| name.starts_with("tokio")).count()
 }
 
 #[test]
@@ -34,7 +29,6 @@ fn nodes_of_one_thread_serve_and_replace_their_leader() {
     cluster.restart(leader);
     cluster.converge();
     assert_eq!(workers(&cluster.nodes()[leader]), 5);
-    assert_eq!(named(&cluster.nodes()[leader], "quorate-standby"), 1, "four of them may stand by");
 }
 
 /// A pipe in the place of a file is a disk that does not answer.

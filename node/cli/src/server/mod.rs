@@ -6,7 +6,6 @@ mod recent;
 mod secured;
 pub(super) mod serve;
 mod settings;
-mod standby;
 mod stop;
 mod systemd;
 mod traces;

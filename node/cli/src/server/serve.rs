@@ -209,7 +209,10 @@ impl Args {
             Ok(1) => return Builder::new_current_thread().enable_all().build(),
             Ok(threads) => _ = runtime.worker_threads(threads),
         }
-        super::standby::runtime(runtime.enable_all())
+        // No other worker can take a task from the LIFO slot of one that blocks in a disk read.
+        #[cfg(tokio_unstable)]
+        runtime.disable_lifo_slot();
+        runtime.enable_all().build()
     }
 
     fn flags(&self) -> BTreeMap<&'static str, String> {
