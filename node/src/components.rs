@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::stream::BoxStream;
 use quorate_machine::Versions;
 use quorate_raft::transport::{Tcp, Transport};
 use quorate_storage::OnFatal;
 use quorate_storage::disk::{DiskRunner, Threads};
 
+use crate::backups::{BackupBytes, Schedule};
 use crate::clock::{Clock, SystemClock};
 use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
-
-/// The bytes of a backup, or in words why there are no more.
-pub type BackupBytes = BoxStream<'static, Result<Bytes, String>>;
 
 /// What a node is made of: everything that is not deterministic.
 #[derive(Clone)]
@@ -35,6 +31,8 @@ pub struct Components {
     pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
     /// What the program reads and writes: [`Versions::OWN`], but where an older or a later one is played.
     pub versions: Versions,
+    /// The backups that the node writes while it leads.
+    pub backups: Option<Schedule>,
 }
 
 impl Components {
@@ -49,6 +47,7 @@ impl Components {
             traces: None,
             first_backup: None,
             versions: Versions::OWN,
+            backups: None,
         }
     }
 }

@@ -13,6 +13,7 @@
 //! sends it. [`node`] is the only place that puts the parts together; what is not deterministic stands behind
 //! [`clock`], [`random`], the transport and the disk runner.
 
+pub mod backups;
 pub mod clock;
 mod cluster;
 mod components;
@@ -28,7 +29,8 @@ pub mod shards;
 mod start_error;
 mod tls;
 
-pub use components::{BackupBytes, Components};
+pub use backups::BackupBytes;
+pub use components::Components;
 pub use config::Config;
 pub use edge::listen::descriptors;
 pub use node::Node;

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_proto::peer::v1::AdoptRequest;
@@ -447,5 +448,9 @@ async fn start_shard(
     started.service.serve(me.clone(), members, shard.clone());
     started.service.keep_schedules(shard.clone());
     started.service.keep_compact(config.compact_above_bytes);
+    if let Some(backups) = parts.backups.clone() {
+        let running = backups.run(started.service.clone(), shard.clone());
+        tasks.push(tokio::spawn(started.draining.clone().run_until_cancelled_owned(running).map(drop)));
+    }
     Ok((log, shard, tasks))
 }

@@ -17,7 +17,8 @@ use quorate_storage::log::{Kind, Record};
 
 use super::replay;
 use super::stopped::Stopped;
-use crate::components::{BackupBytes, Components};
+use crate::backups::BackupBytes;
+use crate::components::Components;
 use crate::config::Config;
 use crate::start_error::StartError;
 

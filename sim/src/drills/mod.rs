@@ -3,6 +3,7 @@
 //! A restore and a recovery lose what was acknowledged, which the checks of a seed's run take for the worst
 //! fault. So drills have a load of their own, whose books know how much may be lost (`books.rs`).
 
+mod backups;
 mod books;
 mod clock;
 mod compact;
@@ -30,6 +31,8 @@ use stage::{Outcome, Stage};
 pub(crate) enum Drill {
     /// A backup, the loss of all nodes, and a restore.
     Restore,
+    /// Scheduled backups while leaders crash and the store fails, then a restore of the newest.
+    Backups,
     /// The loss of two nodes of three, and a recovery.
     Recover,
     /// The first node loses its disk while the others restart.
@@ -62,6 +65,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     let (stage, mut table) = (&mut Stage::new(seed, rate, dir)?, String::new());
     match drill {
         Drill::Restore => restore::run(stage),
+        Drill::Backups => backups::run(stage),
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
         Drill::Compact => compact::run(stage),

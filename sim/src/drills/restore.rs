@@ -7,8 +7,8 @@ use super::stage::{NODES, Outcome, Stage, ms};
 /// A backup, and what was acknowledged before it was asked for.
 pub(super) struct Kept {
     pub pieces: Vec<Bytes>,
-    published: u64,
-    settled: u64,
+    pub published: u64,
+    pub settled: u64,
 }
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use quorate_machine::Versions;
+use quorate_node::backups::Schedule;
 use quorate_node::config::Config;
 use quorate_node::service::Service;
 use quorate_node::shards::Shard;
@@ -65,6 +66,8 @@ pub(crate) struct NodeHost {
     program: Cell<Versions>,
     /// The backup that its next lives are given, to found a cluster with.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
+    /// The backups that it writes from its next start on.
+    pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
     /// What this life runs on.
     runtime: Cell<Option<tokio::runtime::Id>>,
     phase: RefCell<Phase>,
@@ -101,6 +104,7 @@ impl NodeHost {
             lives: Cell::new(0),
             program: Cell::new(Versions::OWN),
             backup: RefCell::default(),
+            scheduled_backups: RefCell::default(),
             runtime: Cell::new(None),
             phase: RefCell::new(Phase::Down),
             fatal: Arc::default(),
@@ -406,6 +410,7 @@ impl NodeHost {
                 .clone()
                 .map(|pieces| Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _),
             versions: self.program.get(),
+            backups: self.scheduled_backups.borrow().clone(),
         };
         (config, parts)
     }

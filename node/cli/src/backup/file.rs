@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, stream};
+use quorate_node::backups::PARTIAL;
 use tempfile::TempPath;
 use tokio::fs::{self, File};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
-/// The name of a file ends like this until it is complete.
-pub(super) const PARTIAL: &str = ".partial";
 const PIECE_BYTES: usize = 256 << 10;
 /// A file is synced after so many bytes: one long sync would hold up a log on the same disk.
 const SYNC_BYTES: usize = 16 << 20;

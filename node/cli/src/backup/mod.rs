@@ -6,7 +6,6 @@ pub(super) mod make;
 pub(super) mod place;
 mod report;
 pub(super) mod restore;
-pub(super) mod schedule;
 mod verify;
 
 pub(super) use verify::EXAMPLES;

@@ -5,10 +5,11 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::WriteMultipart;
-use quorate_node::BackupBytes;
+use quorate_node::backups::{BackupBytes, BackupStore};
 use quorate_storage::backup::{Reader, Summary};
 use tokio::io::{AsyncWriteExt as _, Stdout};
 
@@ -100,7 +101,7 @@ impl Place {
     }
 
     /// What has this name in this folder.
-    pub(super) fn join(&self, name: &str) -> Self {
+    fn join(&self, name: &str) -> Self {
         match self {
             Self::Pipe => Self::Pipe,
             Self::File(dir) => Self::File(dir.join(name)),
@@ -111,7 +112,7 @@ impl Place {
     }
 
     /// What is in this folder.
-    pub(super) async fn names(&self) -> Result<Vec<String>, Failure> {
+    async fn names(&self) -> Result<Vec<String>, Failure> {
         let listed = match self {
             Self::Pipe => Ok(Vec::new()),
             Self::File(dir) => file::names(dir).await,
@@ -120,7 +121,7 @@ impl Place {
         listed.map_err(|e| self.failed("listed", &e))
     }
 
-    pub(super) async fn delete(&self) -> Result<(), Failure> {
+    async fn delete(&self) -> Result<(), Failure> {
         let deleted = match self {
             Self::Pipe => Ok(()),
             Self::File(path) => tokio::fs::remove_file(path).await,
@@ -142,6 +143,22 @@ impl Place {
 
     fn failed(&self, what: &str, error: &io::Error) -> Failure {
         Failure::new(format!("{self} cannot be {what}: {error}"), self.advice())
+    }
+}
+
+impl BackupStore for Place {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        Box::pin(async { self.names().await.map_err(|failure| failure.what) })
+    }
+
+    fn store(&self, name: &str, backup: BackupBytes) -> BoxFuture<'_, Result<Summary, String>> {
+        let (place, backup) = (self.join(name), backup.map_err(|error| Failure::new(error, "")).boxed());
+        Box::pin(async move { place.write(backup).await.map_err(|failure| failure.what) })
+    }
+
+    fn remove(&self, name: &str) -> BoxFuture<'_, Result<(), String>> {
+        let place = self.join(name);
+        Box::pin(async move { place.delete().await.map_err(|failure| failure.what) })
     }
 }
 

@@ -13,7 +13,6 @@ use quorate_raft::Fatal;
 use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::recent::Recent;
 use super::settings::{self, Settings};
@@ -21,7 +20,6 @@ use super::stop::{NodeStop, end_in_time};
 use super::traces::Collector;
 use super::{log, systemd};
 use crate::Failure;
-use crate::backup::schedule::Schedule;
 use crate::output::print_line;
 
 /// Exit code of a node that is no member any more: starting it again does not help.
@@ -294,11 +292,11 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     .await?;
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
-    let parts = Components { traces, first_backup, ..Components::system() };
+    let parts = Components { traces, first_backup, backups, ..Components::system() };
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, backups.clone(), recent.clone(), &stop).await?;
+        let ended = serve(&config, &parts, recent.clone(), &stop).await?;
         let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is the only member now, with the log that it had");
@@ -318,7 +316,6 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
 async fn serve(
     config: &Config,
     parts: &Components,
-    backups: Option<Schedule>,
     recent: Arc<Recent>,
     stop: &NodeStop,
 ) -> Result<Result<(), Fatal>, Failure> {
@@ -330,14 +327,11 @@ async fn serve(
     node.service().runs_in(recent);
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
     systemd::ready();
-    let backups = backups.map(|backups| backups.run(node.service().clone(), node.shard().clone()));
-    let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups)));
     let ended = tokio::select! {
         biased;
         () = stop.asked() => Ok(()),
         why = node.shard().replica.ended() => Err(why),
     };
-    drop(backups);
     // Whoever is to go on needs the time to close its files.
     if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. })) {
         end_in_time();

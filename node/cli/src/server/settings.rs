@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_node::backups::Schedule;
 use quorate_node::config::{Config, Invalid, Tls};
 use quorate_node::service::access::credentials::Secret;
 use quorate_node::service::access::jwt::{Issuer, Keys};
@@ -11,7 +13,6 @@ use quorate_tls::Identity;
 
 use super::log::{self, Log};
 use crate::backup::place::Place;
-use crate::backup::schedule::Schedule;
 
 /// Length of the shortest first token, in bytes: what is shorter could be guessed.
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
@@ -219,7 +220,12 @@ impl Settings {
         let keep = number("backup-keep", self.text("backup-keep"))?;
         let rate = crate::units::rate(self.text("backup-rate"));
         let bytes_per_second = rate.map_err(|problem| Invalid { key: "backup-rate", problem })?;
-        Ok(self.place("backup-to")?.map(|folder| Schedule { folder, every, keep, bytes_per_second }))
+        Ok(self.place("backup-to")?.map(|folder| Schedule {
+            store: Arc::new(folder),
+            every,
+            keep,
+            bytes_per_second,
+        }))
     }
 
     /// Where a setting has backups, if it is given.

@@ -1,0 +1,55 @@
+//! The names of scheduled backups: the cluster's id, then the time. A new, empty cluster therefore never
+//! deletes the backups of the one that it replaces.
+
+use jiff::Timestamp;
+
+/// The suffix of a backup's name until it is complete.
+pub const PARTIAL: &str = ".partial";
+const SUFFIX: &str = ".backup";
+
+/// Without colons, which some file systems reject.
+pub(super) fn name_of(time_ms: u64, prefix: &str) -> String {
+    let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    format!("{prefix}{}{SUFFIX}", format!("{:.3}", time.unwrap_or(Timestamp::MAX)).replace(':', "_"))
+}
+
+pub(super) fn time_of(name: &str, prefix: &str) -> Option<u64> {
+    let time: Timestamp = name.strip_prefix(prefix)?.strip_suffix(SUFFIX)?.replace('_', ":").parse().ok()?;
+    time.as_millisecond().try_into().ok()
+}
+
+/// The names to delete once a newer backup exists: the oldest ones, and partial files left by crashes.
+pub(super) fn outdated<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
+    let mut whole: Vec<_> = names.iter().filter_map(|name| Some((time_of(name, prefix)?, name))).collect();
+    whole.sort_unstable();
+    whole.truncate(if keep == 0 { 0 } else { (whole.len() + 1).saturating_sub(keep) });
+    let partial = names.iter().filter(|name| name.starts_with(prefix) && name.ends_with(PARTIAL));
+    whole.into_iter().map(|(_, name)| name).chain(partial).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_keep_their_released_format() {
+        assert_eq!(name_of(1_798_440_602_000, "a-"), "a-2026-12-28T06_50_02.000Z.backup");
+    }
+
+    #[test]
+    fn only_the_oldest_backups_of_this_cluster_go() {
+        let names = [
+            name_of(3_500, "a-"),
+            name_of(2_000, "a-"),
+            name_of(1_000, "b-"),
+            "a-by-hand.backup".into(),
+            format!("{}.x{PARTIAL}", name_of(4_000, "a-")),
+        ];
+        assert_eq!(time_of(&names[0], "a-"), Some(3_500));
+        assert_eq!(outdated(&names, "a-", 1), [&names[1], &names[0], &names[4]]);
+        assert_eq!(outdated(&names, "a-", 2), [&names[1], &names[4]]);
+        for keep in [0, 3, 9] {
+            assert_eq!(outdated(&names, "a-", keep), [&names[4]]);
+        }
+    }
+}
