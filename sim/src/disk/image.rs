@@ -1,19 +1,15 @@
 //! What is on a disk after a crash.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs::{self, File};
 use std::hash::Hasher as _;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use twox_hash::XxHash3_64;
 
 use super::content::{Bytes, Content};
-use super::medium::{Inode, Medium, list};
 use super::pages;
-use crate::seed::Rng;
 
 /// How much a crash takes with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,15 +39,6 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// What a disk holds once `loss` happened to it.
-    pub(super) fn after(medium: &Medium, loss: Loss, rng: &mut Rng) -> io::Result<Image> {
-        let mut image = Image::default();
-        let root = fs::metadata(&medium.root)?.ino();
-        let mut walk = Walk { medium, loss, rng, image: &mut image };
-        walk.dir(root, &medium.root, Path::new(""))?;
-        Ok(image)
-    }
-
     /// Puts the files below `root`.
     pub(crate) fn restore(&self, root: &Path) -> io::Result<()> {
         fs::create_dir_all(root)?;
@@ -90,65 +77,6 @@ impl Image {
         }
         hash.finish()
     }
-}
-
-struct Walk<'a> {
-    medium: &'a Medium,
-    loss: Loss,
-    rng: &'a mut Rng,
-    image: &'a mut Image,
-}
-
-impl Walk<'_> {
-    fn dir(&mut self, inode: Inode, live: &Path, below: &Path) -> io::Result<()> {
-        let now = list(live).unwrap_or_default();
-        for (name, inode) in self.names(inode, now) {
-            // LMDB's lock file and ours say who has the files open, which is nobody after a crash.
-            if name == "lock.mdb" || name == "LOCK" {
-                continue;
-            }
-            let (live, path) = (live.join(&name), below.join(&name));
-            let is_dir = self.medium.names.contains_key(&inode) || live.is_dir() && ino(&live) == Some(inode);
-            if is_dir {
-                self.image.dirs.push(path.clone());
-                self.dir(inode, &live, &path)?;
-            } else {
-                let saved = self.content(inode, &live)?;
-                self.image.files.insert(path, saved);
-            }
-        }
-        Ok(())
-    }
-
-    /// Names since the last sync of their directory are kept all or none: a journal keeps their order.
-    fn names(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
-        let synced = self.medium.names.get(&dir).cloned().unwrap_or_default();
-        let keep = match self.loss {
-            _ if synced == now => true,
-            Loss::Nothing => true,
-            Loss::Unsynced => false,
-            Loss::Torn => self.rng.percent(50),
-        };
-        if keep { now } else { synced }
-    }
-
-    fn content(&mut self, inode: Inode, live: &Path) -> io::Result<Saved> {
-        let Some(content) = self.medium.files.get(&inode) else {
-            return Ok(Saved::default()); // nothing of it was ever written
-        };
-        let durable = match self.loss {
-            Loss::Nothing if ino(live) == Some(inode) => {
-                return Ok(Saved { visible: read(live, content.extent)?, content: content.clone() });
-            }
-            Loss::Unsynced => content.durable.clone(),
-            Loss::Nothing | Loss::Torn => content.torn(self.rng),
-        };
-        Ok(Saved { visible: durable.clone(), content: Content::settled(durable) })
-    }
-}
-
-fn ino(path: &Path) -> Option<Inode> {
-    Some(fs::symlink_metadata(path).ok()?.ino())
 }
 
 /// A file that holds nothing but zeros from `extent` on.

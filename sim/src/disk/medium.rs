@@ -11,12 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::content::{Change, Content, SECTOR};
+use super::crash::{self, Inode, Synced, list};
 use super::trouble::{BATCH, BLOCK, Failure, Trouble};
 use super::{Image, Loss, Space, Work, image, pages, path_of};
 use crate::seed::Rng;
-
-/// Number of an inode.
-pub(super) type Inode = u64;
 
 /// One disk, from mount to crash.
 pub(crate) struct Medium {
@@ -134,7 +132,8 @@ impl Medium {
             self.files.entry(inode).or_default().durable.put(offset, &bytes);
         }
         let mut rng = self.rng.fork();
-        self.image = Image::after(self, loss, &mut rng).ok();
+        let synced = Synced { files: &self.files, names: &self.names };
+        self.image = crash::image(&self.root, synced, loss, &mut rng).ok();
     }
 
     /// What was lost with the power, if that is off.
@@ -392,15 +391,6 @@ impl Medium {
         let content = self.files.get(&fs::metadata(&path).ok()?.ino())?;
         Some(image::read(&path, content.extent).ok()?.bytes)
     }
-}
-
-pub(super) fn list(dir: &Path) -> io::Result<BTreeMap<OsString, Inode>> {
-    let mut names = BTreeMap::new();
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        names.insert(entry.file_name(), entry.metadata()?.ino());
-    }
-    Ok(names)
 }
 
 fn stat(fd: c_int) -> Option<libc::stat> {

@@ -6,6 +6,7 @@
 //! along. A name is on the medium once its directory was synced.
 
 mod content;
+mod crash;
 mod image;
 mod medium;
 
