@@ -1,4 +1,4 @@
-//! `quorate dev`: a whole cluster in one process, for trying it and for tests of other programs.
+//! `quorate dev`: runs a whole cluster in one process, for development and for testing applications.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,30 +23,30 @@ const PORTS_USED: usize = 3;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  Three nodes, for the commands of this page; Ctrl-C ends them, their data is found again:
+  Run three nodes until Ctrl-C; their data is kept for the next start:
     quorate dev
-  One node that leaves nothing behind:
+  Run one node and delete its data on exit:
     quorate dev --nodes 1 --ephemeral
-  On free ports, which it prints, for tests of other programs:
+  Use free ports and print them, for automated tests:
     quorate dev --nodes 1 --ephemeral --port-base 0
-  With certificates and an administrator; it prints what to do with them:
+  Enable TLS and authentication, and print how to connect:
     quorate dev --secure --data-dir secured
 ")]
 pub struct Args {
-    /// How many nodes, 1 to 9
+    /// Number of nodes, 1 to 9
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Where they keep their data; found again at the next start
+    /// Directory for the nodes' data, reused at the next start
     #[arg(long, default_value = "./quorate-data", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Node i listens on this + 10·(i−1) for clients, and on the two ports after it for its peers and for
-    /// health; 0: on any ports that are free, which it prints
+    /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for peers and
+    /// health checks; 0: pick free ports and print them
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(0..=65_000))]
     port_base: u16,
-    /// Keep the data in a temporary directory that is removed at the end
+    /// Keep the data in a temporary directory that is deleted on exit
     #[arg(long)]
     ephemeral: bool,
-    /// Encrypt all connections, and let nobody in but an administrator whose token lies with the data
+    /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
 }
@@ -57,7 +57,7 @@ struct Ephemeral(PathBuf);
 impl Drop for Ephemeral {
     fn drop(&mut self) {
         if let Err(e) = std::fs::remove_dir_all(&self.0) {
-            warn(&format!("{} was not removed: {e}", self.0.display()));
+            warn(&format!("failed to remove {}: {e}", self.0.display()));
         }
     }
 }
@@ -139,7 +139,7 @@ async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure>
     for _ in 0..usize::from(args.nodes) * PORTS_USED {
         let addr = reserved.reserve().await;
         let addr = addr.map_err(|e| {
-            Failure::new(format!("there are no free ports: {e}"), "choose some with --port-base")
+            Failure::new(format!("there are no free ports: {e}"), "choose ports with --port-base")
         })?;
         ports.push(addr.port());
     }
@@ -148,7 +148,7 @@ async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure>
 }
 
 fn wrong_log(e: Invalid) -> Failure {
-    Failure::usage(e.to_string(), "correct the variable RUST_LOG")
+    Failure::usage(e.to_string(), "correct the RUST_LOG environment variable")
 }
 
 /// As for `serve`, but the advice names the ports, since no addresses were given.
@@ -156,7 +156,8 @@ fn dev_not_started(e: &StartError) -> Failure {
     match e {
         StartError::Listen { addr, what, source } => Failure::new(
             format!("cannot listen on {addr} for {what}: {source}"),
-            "choose other ports with --port-base, or stop the process that uses them: another `quorate dev`?",
+            "choose other ports with --port-base, or stop the process that uses them, such as another \
+             `quorate dev`",
         ),
         e => not_started(e),
     }

@@ -1,4 +1,4 @@
-//! Where a server's log goes, and what is in it.
+//! Sets up server logging: levels, format and output.
 
 use quorate_node::config::Invalid;
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
@@ -36,12 +36,12 @@ impl Levels {
 pub(super) fn levels(text: &str) -> Result<Targets, Invalid> {
     let wrong = |text: &str, why: &str| Invalid { key: "log", problem: format!("{text:?}: {why}") };
     if let Some(text) = by_variable() {
-        return parse(&text).map_err(|e| wrong(&text, &format!("RUST_LOG cannot be read: {e}")));
+        return parse(&text).map_err(|e| wrong(&text, &format!("invalid RUST_LOG: {e}")));
     }
     // A word that is no level would be taken for the name of a module, and nothing else be logged.
     let is_level = |part: &str| part.contains('=') || part.trim().parse::<LevelFilter>().is_ok();
     if let Some(part) = text.split(',').find(|part| !is_level(part)) {
-        return Err(wrong(part, "is none of error, warn, info, debug, trace and off"));
+        return Err(wrong(part, "is not one of error, warn, info, debug, trace, off"));
     }
     parse(&format!("{LIBRARIES},{text}")).map_err(|e| wrong(text, &e.to_string()))
 }

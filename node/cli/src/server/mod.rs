@@ -1,4 +1,4 @@
-//! What needs the server itself: one node, and a cluster in one process. Everything else is a client.
+//! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
 pub(super) mod dev;
 mod log;

@@ -1,4 +1,4 @@
-//! What this process adds to a debug bundle: its settings and the last lines of its log.
+//! Supplies this process's settings and recent log lines to debug bundles, with credentials redacted.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,4 @@
-//! What `dev --secure` adds to a cluster: certificates of an authority of its own, and an administrator.
+//! Sets up `dev --secure`: a private CA, node certificates and an administrator.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! `quorate serve`: one node.
+//! `quorate serve`: runs one node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,158 +37,163 @@ const LETS_GO_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  A cluster of one node:
+  Start a single-node cluster:
     quorate serve --name n1 --data-dir ./n1 --bootstrap n1=127.0.0.1:7401
-  Another node for a cluster that runs, such as that of `quorate dev`:
+  Add a node to a running cluster, such as one started by `quorate dev`:
     quorate serve --name n4 --data-dir ./n4 --join 127.0.0.1:7401 \\
       --client-addr 127.0.0.1:7430 --peer-addr 127.0.0.1:7431 \\
       --http-addr 127.0.0.1:7432
-  Which settings apply, and where they come from:
+  Show the effective settings and their sources:
     quorate serve --config quorate.toml --print-config
 ")]
 pub struct Args {
     /// Stable name of the node, unique in the cluster
     #[arg(long)]
     name: Option<String>,
-    /// Directory of the node's identity, log and state
+    /// Directory for the node's identity, log and state
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// host:port for clients [default: 127.0.0.1:7400]
+    /// Listen address (host:port) for clients [default: 127.0.0.1:7400]
     #[arg(long, value_name = "ADDR")]
     client_addr: Option<String>,
-    /// host:port for the other nodes [default: 127.0.0.1:7401]
+    /// Listen address (host:port) for the other nodes [default: 127.0.0.1:7401]
     #[arg(long, value_name = "ADDR")]
     peer_addr: Option<String>,
-    /// host:port for health over HTTP: /livez, /startupz, /readyz [default: 127.0.0.1:7402]
+    /// Listen address (host:port) for HTTP metrics and health checks: /livez, /startupz, /readyz
+    /// [default: 127.0.0.1:7402]
     #[arg(long, value_name = "ADDR")]
     http_addr: Option<String>,
-    /// host:port at which clients reach the node, if that is not where it listens: in a container, or behind
-    /// a load balancer
+    /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
+    /// a container or behind a load balancer
     #[arg(long, value_name = "ADDR")]
     advertise_client_addr: Option<String>,
-    /// host:port at which the other nodes reach it, if that is not where it listens
+    /// Address (host:port) that other nodes use to reach this node, if it differs from the listen address
     #[arg(long, value_name = "ADDR")]
     advertise_peer_addr: Option<String>,
-    /// First members: n1=host:7401,n2=host:7401,n3=host:7401. Only new nodes form a cluster; afterwards the
-    /// list is not looked at. With --join, a node that is not named here joins them
+    /// Initial members of a new cluster: n1=host:7401,n2=host:7401,n3=host:7401. Only new nodes form a
+    /// cluster; the list is ignored afterwards. With --join, a node that is not in the list joins those
+    /// members
     #[arg(long, value_name = "NAME=ADDR,…")]
     bootstrap: Option<String>,
-    /// Members of the cluster to join: host:7401,… A new node joins it; afterwards the list is not looked at
+    /// Peer addresses of an existing cluster to join: host:7401,… Ignored once the node is a member
     #[arg(long, value_name = "ADDR,…")]
     join: Option<String>,
-    /// Set a data directory aside that is damaged or lost its log, and join as a new member
+    /// If the data directory is corrupt or has lost its log, move it aside and join as a new member
     #[arg(long)]
     rejoin: bool,
-    /// UID of the pod in which the node runs, in Kubernetes. A member that was removed ends; in another pod
-    /// it deletes what is left in its data directory, and joins again as a new member
+    /// UID of the Kubernetes pod that runs the node. A removed member exits; when started in a different pod,
+    /// it deletes its old data and joins as a new member
     #[arg(long, value_name = "UID")]
     pod_uid: Option<String>,
-    /// The log is purged when it holds more than this, and more than what messages in queues need [default:
-    /// 512MiB]
+    /// Purge old Raft log entries when the log exceeds both this size and the size that queued messages need
+    /// [default: 512MiB]
     #[arg(long, value_name = "SIZE")]
     log_bytes_max: Option<String>,
-    /// Most that the log may take of the disk, and the state; publishing stops at nine tenths [default:
-    /// 1024GiB]
+    /// Size limit for the log and, separately, the state; publishing stops at 90% of it [default: 1024GiB]
     #[arg(long, value_name = "SIZE")]
     map_bytes_max: Option<String>,
-    /// Most connections of clients, within what the limit on open files leaves. Beyond it the one that was
-    /// idle for longest is closed [default: 4096]
+    /// Maximum number of client connections, also capped by the open file limit. Beyond it, the connection
+    /// that has been idle longest is closed [default: 4096]
     #[arg(long, value_name = "N")]
     client_connections_max: Option<String>,
-    /// Most connections on which a user has producers or consumers [default: 3072]
+    /// Maximum number of connections with producers or consumers per user [default: 3072]
     #[arg(long, value_name = "N")]
     user_connections_max: Option<String>,
-    /// Calls, batches and transactions of a user in a second; 0: no limit [default: 0]
+    /// Rate limit per user, in calls, batches and transactions per second; 0: no limit [default: 0]
     #[arg(long, value_name = "N")]
     user_requests_per_second: Option<String>,
-    /// Most subscriptions that have metrics of their own: the longest ones [default: 1000]
+    /// Maximum number of subscriptions with their own metrics; those with the longest backlogs are chosen
+    /// [default: 1000]
     #[arg(long, value_name = "N")]
     metrics_subscriptions_max: Option<String>,
-    /// Publishing stops when the disk of the log or of the state has less than this left: settling, purging
-    /// and deleting need it [default: 256MiB]
+    /// Disk space reserved for acknowledgements, purges and deletes. Publishing stops when the disk of the
+    /// log or the state has less than this free [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
-    /// Threads for clients and consensus, up to 1024; 0: one for each core. A quiet node uses one of them.
-    /// With 1 a slow read of the disk delays everything [default: 0]
+    /// Worker threads for clients and consensus, up to 1024; 0: one per core. With 1, a slow disk read delays
+    /// everything [default: 0]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
-    /// The leader speaks to its followers this often [default: 100ms]
+    /// Interval between the leader's heartbeats to its followers [default: 100ms]
     #[arg(long, value_name = "DURATION")]
     heartbeat: Option<String>,
-    /// A silent leader is replaced within twice this [default: 800ms]
+    /// Raft election timeout. An unresponsive leader is replaced within twice this time [default: 800ms]
     #[arg(long, value_name = "DURATION")]
     election_timeout: Option<String>,
-    /// A leader hands over when something waits for its log's disk and for so long nothing gets there, at
-    /// least 500ms [default: 5s]
+    /// The leader transfers leadership if pending log writes make no progress for this long; at least 500ms
+    /// [default: 5s]
     #[arg(long, value_name = "DURATION")]
     log_stall_after: Option<String>,
-    /// Most bytes a second of a snapshot for a member that catches up, 1MiB or more; 0: no limit [default: 0]
+    /// Rate limit in bytes per second for sending a snapshot to a member that is catching up, at least 1MiB;
+    /// 0: no limit [default: 0]
     #[arg(long, value_name = "SIZE")]
     snapshot_rate: Option<String>,
-    /// The leader has a member compacted whose state has more free pages than this, and than it uses;
-    /// 0: never [default: 0]
+    /// Automatically compact a member when the free space in its state file exceeds both this size and the
+    /// space in use; 0: never [default: 0]
     #[arg(long, value_name = "SIZE")]
     compact_above: Option<String>,
-    /// The leader writes backups into this directory, or below s3://BUCKET/FOLDER [default: none]
+    /// Destination of scheduled backups, which the leader writes: a directory or s3://BUCKET/FOLDER
+    /// [default: none]
     #[arg(long, value_name = "DIR|URL")]
     backup_to: Option<String>,
-    /// Time from one of them to the next, 1s or more [default: 1h]
+    /// Interval between scheduled backups, at least 1s [default: 1h]
     #[arg(long, value_name = "DURATION")]
     backup_every: Option<String>,
-    /// How many of them are kept; 0: all [default: 24]
+    /// Number of scheduled backups to keep; 0: all [default: 24]
     #[arg(long, value_name = "N")]
     backup_keep: Option<String>,
-    /// Most bytes a second of one of them, 64KiB or more; 0: no limit [default: 64MiB]
+    /// Rate limit for scheduled backups in bytes per second, at least 64KiB; 0: no limit [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     backup_rate: Option<String>,
-    /// A cluster begins with this backup if all nodes of --bootstrap are new; otherwise it is not looked at
+    /// Initialize the cluster from this backup if all --bootstrap nodes are new; ignored otherwise
     #[arg(long, value_name = "FILE|URL")]
     restore_from: Option<String>,
-    /// The node's certificate, for clients and other nodes. It has the name quorate://CLUSTER/node/NAME:
-    /// `quorate tls issue` makes one. Files are read again when they change
+    /// The node's TLS certificate, for client and peer connections. It must have the URI name
+    /// quorate://CLUSTER/node/NAME; `quorate tls issue` creates one. TLS files are reloaded when they change
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<String>,
-    /// Its key
+    /// Private key of the node's TLS certificate
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// Clients need a certificate that one of these signed
+    /// CA certificates for mutual TLS: clients must present a certificate signed by one of them
     #[arg(long, value_name = "FILE")]
     tls_client_ca: Option<String>,
-    /// Who signs the certificates of the cluster's nodes
+    /// CA certificates for verifying the other nodes of the cluster
     #[arg(long, value_name = "FILE")]
     tls_peer_ca: Option<String>,
-    /// As long as there are no users, only who shows the token in this file may do anything: it makes the
-    /// first administrator. Afterwards the file is not needed. Any line of 32 characters or more
+    /// File with a bootstrap token, a line of at least 32 characters. Until the first user exists, all
+    /// requests require this token; use it to create the first administrator. The file is not needed
+    /// afterwards
     #[arg(long, value_name = "FILE")]
     first_token_file: Option<String>,
-    /// Accept tokens that another service signs (JWT): who issues them, as their claim `iss` has it
+    /// Accept JSON Web Tokens (JWT) from this issuer, matched against the `iss` claim
     #[arg(long, value_name = "NAME")]
     jwt_issuer: Option<String>,
-    /// For whom they are, as their claim `aud` has it
+    /// Required JWT audience, matched against the `aud` claim
     #[arg(long, value_name = "NAME")]
     jwt_audience: Option<String>,
-    /// The issuer's public keys, a JWK set: a file, which is read again when it changes, or the https address
-    /// at which the issuer has them
+    /// The issuer's public keys as a JWK set (JWKS): an https URL, or a file, which is reloaded when it
+    /// changes
     #[arg(long, value_name = "FILE|URL")]
     jwt_keys: Option<String>,
-    /// Listen beyond this host although everybody who reaches the node may connect
+    /// Allow listening on non-loopback addresses even though anyone who can reach the node can connect
     #[arg(long)]
     insecure: bool,
-    /// What is logged: error, warn, info, debug or trace, also for single modules, as in
-    /// info,quorate_raft=debug. SIGHUP reads it again from the file [default: info]
+    /// Log level: error, warn, info, debug or trace, optionally per module, as in info,quorate_raft=debug.
+    /// SIGHUP reloads it from the configuration file [default: info]
     #[arg(long, value_name = "LEVELS")]
     log: Option<String>,
-    /// text, or json: an object a line [default: text]
+    /// Log format: text, or json for one object per line [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// A collector of OpenTelemetry, such as http://127.0.0.1:4317, for traces by OTLP over gRPC. A message
-    /// has spans if its publisher records the trace [default: none]
+    /// OpenTelemetry collector to export traces to by OTLP over gRPC, such as http://127.0.0.1:4317. A
+    /// message gets spans only if its publisher samples the trace [default: none]
     #[arg(long, value_name = "URL")]
     otlp_endpoint: Option<String>,
-    /// A TOML file with these settings
+    /// TOML configuration file with any of these settings
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Show the settings that apply and where they come from, and end
+    /// Print the effective settings and their sources, then exit
     #[arg(long)]
     print_config: bool,
     /// The settings as [`Args::runtime`] found them: their file may be a pipe, which can be read only once.
@@ -282,12 +287,14 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     fit_descriptors(&mut config, 1);
     let name = config.name.clone();
     let stop = NodeStop::listen(move || match gather().and_then(|settings| settings.log()) {
-        Ok(_) if log::by_variable().is_some() => tracing::info!("SIGHUP: RUST_LOG decides what is logged"),
+        Ok(_) if log::by_variable().is_some() => {
+            tracing::info!("SIGHUP: log levels unchanged because RUST_LOG overrides them")
+        }
         Ok(log) => {
             levels.set(log.levels);
-            tracing::info!("SIGHUP: the levels of the log are as the settings have them now");
+            tracing::info!("SIGHUP: reloaded the log levels");
         }
-        Err(e) => tracing::warn!("SIGHUP: the levels of the log stay as they are: {e}"),
+        Err(e) => tracing::warn!("SIGHUP: failed to reload the log levels: {e}"),
     })
     .await?;
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
@@ -299,7 +306,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         let ended = serve(&config, &parts, recent.clone(), &stop).await?;
         let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
-        tracing::warn!("{name} is the only member now, with the log that it had");
+        tracing::warn!("{name} is now the only member, recovered from its own log");
     };
     if let Some(collector) = collector {
         Threads.run("quorate-traces", Box::pin(async move { collector.flush() })).join().await;
@@ -307,7 +314,10 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let Err(why) = ended else { return Ok(()) };
     let begin_anew = async || pod::begin_anew(&config).map_err(StartError::from);
     if matches!(why, Fatal::Removed { .. }) && once_let_go(begin_anew).await? {
-        return Err(Failure::new(why.to_string(), "start it again: in this pod it joins as a new member"));
+        return Err(Failure::new(
+            why.to_string(),
+            "restart the node: in this pod it will join as a new member",
+        ));
     }
     Err(failed(&name, config.pod_uid.is_some(), &why))
 }
@@ -369,7 +379,7 @@ pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
         tracing::warn!(
             client_connections_max,
             wanted,
-            "the limit on open files leaves fewer connections for clients"
+            "the open file limit reduces the maximum number of client connections"
         );
     }
 }
@@ -377,12 +387,13 @@ pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
 fn wrong(e: settings::Error) -> Failure {
     let action = match &e {
         settings::Error::File { .. } => {
-            "correct the file that --config names; `quorate serve --help` lists the settings".into()
+            "correct the --config file; `quorate serve --help` lists the settings".into()
         }
         settings::Error::Invalid(Invalid { key, .. }) => {
             let variable = settings::variable(key);
             format!(
-                "give --{key}, the variable {variable}, or {key} in the file of --config; --print-config shows what applies"
+                "set --{key}, the environment variable {variable}, or {key} in the --config file; \
+                 --print-config shows the effective settings"
             )
         }
     };
@@ -393,27 +404,27 @@ fn wrong(e: settings::Error) -> Failure {
 fn failed(name: &str, is_in_pod: bool, why: &Fatal) -> Failure {
     if let Fatal::Removed { .. } = why {
         let action = match is_in_pod {
-            true => "if it is to be a member again, delete its pod: in the next one it joins as a new member",
-            false => {
-                "if it is to be a member again, give it an empty data directory and start it with --join"
-            }
+            true => "to add it back, delete its pod: the replacement pod joins as a new member",
+            false => "to add it back, start it with --join and an empty data directory",
         };
         return Failure { code: REMOVED, ..Failure::new(why.to_string(), action) };
     }
     if let Fatal::Unreadable { .. } = why {
-        let action = "start the node again with a program of the version that the other nodes run; its data is as it was";
+        let action = "restart the node with the version that the other nodes run; its data is unchanged";
         return Failure { code: UNREADABLE, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
     if let Fatal::Differs { .. } = why {
-        let action = "look at its memory and disk; remove the member and let it join as a new one, with an empty data directory";
+        let action =
+            "check its memory and disk; remove the member, then add it back with an empty data directory";
         return Failure { code: DIFFERS, ..Failure::new(format!("{name} has stopped: {why}"), action) };
     }
     if let Fatal::TooLarge { .. } = why {
-        let action = "start it again: it follows whom the others have elected. Report it, since no entry should be so large";
+        let action = "restart it: it will follow the newly elected leader. Report this as a bug, since no \
+             entry should be this large";
         return Failure::new(format!("{name} has stopped: {why}"), action);
     }
-    let action = "look at the disk; if its data is damaged, remove the member and let it join as a new one. The other \
-                  nodes have what was acknowledged";
+    let action = "check the disk; if its data is corrupt, remove the member and add it back as a new one. \
+                  The other nodes have all acknowledged data";
     Failure::new(format!("{name} has stopped: {why}"), action)
 }
 
@@ -422,12 +433,11 @@ pub(super) fn not_started(e: &StartError) -> Failure {
     match e {
         StartError::Config(_) | StartError::NoCluster => Failure::usage(e.to_string(), ""),
         StartError::OtherName { .. } => {
-            Failure::new(e.to_string(), "give --name as it was, or another --data-dir")
+            Failure::new(e.to_string(), "use the original --name, or another --data-dir")
         }
-        StartError::Storage(quorate_storage::Error::Disk { .. }) => Failure::new(
-            e.to_string(),
-            "check that --data-dir names a directory that may be written to, on a disk that works",
-        ),
+        StartError::Storage(quorate_storage::Error::Disk { .. }) => {
+            Failure::new(e.to_string(), "check that --data-dir is a writable directory on a working disk")
+        }
         StartError::Storage(quorate_storage::Error::NewerFormat { .. })
         | StartError::Raft(quorate_raft::Error::NewerState { .. } | quorate_raft::Error::Unreadable(_)) => {
             Failure { code: UNREADABLE, ..Failure::new(e.to_string(), "") }

@@ -1,4 +1,5 @@
-//! Where the settings of `serve` come from: flag, then `QUORATE_…` variable, then file, then default.
+//! Resolves the settings of `serve`. Precedence: flag, `QUORATE_…` environment variable, configuration file,
+//! default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -83,7 +84,7 @@ pub struct Settings(BTreeMap<&'static str, (String, Source)>);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("the settings in {path} cannot be read: {problem}")]
+    #[error("failed to read the configuration file {path}: {problem}")]
     File {
         /// The file.
         path: PathBuf,
@@ -133,7 +134,7 @@ impl Settings {
     /// The settings as a node takes them.
     pub fn config(&self) -> Result<Config, Error> {
         let text = |key: &'static str| self.0.get(key).map(|(value, _)| value.as_str());
-        let missing = |key| Invalid { key, problem: "must be given".into() };
+        let missing = |key| Invalid { key, problem: "is required".into() };
         let name = text("name").ok_or_else(|| missing("name"))?;
         let mut config = Config::new(name, text("data-dir").ok_or_else(|| missing("data-dir"))?);
         if let Some(addr) = text("client-addr") {
@@ -281,8 +282,8 @@ impl Settings {
                     None => Keys::File(keys.into()),
                     Some(("https", _)) => Keys::Url(keys),
                     Some(_) => {
-                        let problem = "must be a file or begin with https://: whoever changes the keys lets \
-                                       anybody in";
+                        let problem = "must be a file or an https:// URL: anyone who can tamper with the \
+                                       keys can forge tokens";
                         return Err(Invalid { key: "jwt-keys", problem: problem.into() });
                     }
                 };
@@ -291,7 +292,7 @@ impl Settings {
             [None, None, None] => Ok(None),
             _ => {
                 let key = keys.into_iter().find(|key| !self.0.contains_key(key)).unwrap_or(keys[0]);
-                Err(Invalid { key, problem: "must be given with the other settings of JWT".into() })
+                Err(Invalid { key, problem: "is required when other JWT settings are set".into() })
             }
         }
     }
@@ -309,7 +310,7 @@ impl Settings {
             (None, None, None) if client_ca.is_none() => Ok(None),
             _ => {
                 let key = keys.into_iter().find(|key| !self.0.contains_key(key)).unwrap_or(keys[0]);
-                Err(Invalid { key, problem: "must be given with the other settings of TLS".into() })
+                Err(Invalid { key, problem: "is required when other TLS settings are set".into() })
             }
         }
     }
@@ -361,10 +362,10 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     let pairs = table.into_iter().map(|(key, value)| {
         let key = key.replace('_', "-");
         if !seen.insert(key.clone()) {
-            return Err(failed(format!("{key} is there twice, once with _ for -")));
+            return Err(failed(format!("{key} is set twice, once spelled with _ instead of -")));
         }
         if !KEYS.contains(&key.as_str()) {
-            return Err(failed(format!("{key} is not a setting; there are {}", KEYS.join(", "))));
+            return Err(failed(format!("{key} is not a setting; valid settings are {}", KEYS.join(", "))));
         }
         match value {
             toml::Value::String(text) => Ok((key, text)),
@@ -373,10 +374,10 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
             other => {
                 let what = match key.as_str() {
                     key if is_switch(key) => "true or false",
-                    key if is_counted(key) => "a text or a number",
-                    _ => "a text",
+                    key if is_counted(key) => "a string or a number",
+                    _ => "a string",
                 };
-                Err(failed(format!("{key} must be {what}, not a value of the type {}", other.type_str())))
+                Err(failed(format!("{key} must be {what}, not a value of type {}", other.type_str())))
             }
         }
     });
@@ -423,7 +424,7 @@ mod tests {
     /// The settings with what the help of `serve` says of them.
     fn table() -> String {
         let command = crate::help::command();
-        let serve = command.find_subcommand("serve").expect("the verb");
+        let serve = command.find_subcommand("serve").expect("the subcommand");
         let row = |key: &&str| {
             let flag = serve.get_arguments().find(|arg| arg.get_long() == Some(key)).expect("a flag");
             let help = flag.get_help().expect("its help").to_string().replace('\n', " ");
@@ -469,9 +470,9 @@ mod tests {
             let error = of_file(&file).expect_err(line).to_string();
             assert!(error.contains(says), "{line}: {error}");
         };
-        wrong("data-dir = 5", "data-dir must be a text");
-        wrong("data-dir = \"d\"\ndata_dir = \"e\"", "data-dir is there twice");
+        wrong("data-dir = 5", "data-dir must be a string");
+        wrong("data-dir = \"d\"\ndata_dir = \"e\"", "data-dir is set twice");
         wrong("data-dir = \"d\"\ninsecure = 1", "insecure must be true or false");
-        wrong("data-dir = \"d\"\nheartbeat = 100", "heartbeat must be a text");
+        wrong("data-dir = \"d\"\nheartbeat = 100", "heartbeat must be a string");
     }
 }

@@ -1,4 +1,4 @@
-//! SIGINT, SIGTERM and SIGHUP for a node, whose disk may hang while it is asked.
+//! Handles SIGINT, SIGTERM and SIGHUP for a node, and bounds the shutdown time even if the disk hangs.
 
 use std::future::pending;
 use std::time::Duration;
@@ -41,12 +41,12 @@ impl NodeStop {
         let thread = async move {
             match Builder::new_current_thread().enable_io().build() {
                 Ok(runtime) => runtime.block_on(hear),
-                Err(error) => tracing::error!(%error, "no runtime for signals"),
+                Err(error) => tracing::error!(%error, "failed to start the signal handling runtime"),
             }
         };
         // It ends with the token, or with the process.
         drop(Threads.run("quorate-signals", Box::pin(thread)));
-        listening.await.map_err(|_| Failure::new("the thread for signals cannot start", ""))??;
+        listening.await.map_err(|_| Failure::new("failed to start the signal handling thread", ""))??;
         Ok(stop)
     }
 
@@ -83,8 +83,8 @@ pub(super) fn end_in_time() {
     let end = async {
         Threads.pause(STOP_WITHIN).await;
         eprintln!(
-            "quorate: the node did not end in good order within {} s, the disk does not answer; the process ends now. What \
-             was acknowledged is on the disks of a majority",
+            "quorate: graceful shutdown timed out after {} s because the disk is unresponsive; exiting now. \
+             Acknowledged data is on the disks of a majority of the nodes",
             STOP_WITHIN.as_secs()
         );
         std::process::exit(NOT_IN_ORDER);

@@ -1,4 +1,4 @@
-//! What a node tells systemd. Without the variable `NOTIFY_SOCKET` nothing is sent.
+//! Sends readiness, watchdog and stop notifications to systemd, if `NOTIFY_SOCKET` is set.
 
 use sd_notify::NotifyState;
 use tokio_util::task::AbortOnDropHandle;
@@ -25,6 +25,6 @@ pub(super) fn watchdog() -> Option<AbortOnDropHandle<()>> {
 
 fn tell(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "systemd cannot be notified");
+        tracing::warn!(%error, "failed to notify systemd");
     }
 }

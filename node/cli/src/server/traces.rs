@@ -1,4 +1,4 @@
-//! Spans of messages go to a collector of OpenTelemetry, by OTLP over gRPC.
+//! Exports message spans to an OpenTelemetry collector by OTLP over gRPC.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl Collector {
     /// Sends what is left. It blocks.
     pub(super) fn flush(&self) {
         if let Err(e) = self.provider.shutdown_with_timeout(FLUSH_TIMEOUT) {
-            tracing::warn!("the last spans were not taken: {e}");
+            tracing::warn!("failed to export the remaining spans: {e}");
         }
     }
 }
