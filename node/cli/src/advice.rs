@@ -1,4 +1,5 @@
-//! What to do, in the words of the command line: the cluster knows fields, its user typed options.
+//! Adapts error hints to the command line: maps the API field that the cluster rejected to the option the
+//! user typed.
 
 use clap::ArgMatches;
 use quorate_client::Details;
@@ -55,10 +56,10 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
     let action = match failure.reason.as_deref() {
         // The field is none of this verb's: it is a setting of the queue.
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
-            typed.queue().map(|queue| format!("`quorate queue update {queue} --trace 64MiB` has it keep one"))
+            typed.queue().map(|queue| format!("enable tracing: `quorate queue update {queue} --trace 64MiB`"))
         }
         Some("INVALID") => failure.details.get("field").and_then(|field| {
-            let help = format!("`quorate {} --help` says what it takes", typed.subcommand.join(" "));
+            let help = format!("see `quorate {} --help` for valid values", typed.subcommand.join(" "));
             let range = range(field, &failure.details).unwrap_or_default();
             Some(format!("correct {}{range}; {help}", typed.word_for(field)?))
         }),

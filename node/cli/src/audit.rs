@@ -1,4 +1,4 @@
-//! `quorate audit`: who administered what.
+//! `quorate audit`: prints the audit log of administrative operations.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,16 +14,17 @@ use super::units::{ms, past, rfc3339};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  What was done in the last hour:
+  Show events from the last hour:
     quorate audit --since 1h
-  By one user:
+  Show events of one user:
     quorate audit --by ada
 ")]
 pub(super) struct Args {
-    /// Not what is older: 1h, or a time such as 2026-12-24T18:00:00Z [default: all that is remembered]
+    /// Only events since this time: a duration ago such as 1h, or a time such as 2026-12-24T18:00:00Z
+    /// [default: all retained events]
     #[arg(long, value_name = "TIME|1h", value_parser = past)]
     since: Option<SystemTime>,
-    /// Only what this user did.
+    /// Only events of this user.
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! The system's clock, for what people type and read: `--delay`, and the head of a table; and for traces. No
-//! simulation runs this program.
+//! Reads the system clock, for time options such as `--delay`, timestamps in output, and trace spans. Direct
+//! access is safe here because this program never runs in the simulator.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

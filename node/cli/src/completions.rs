@@ -1,4 +1,4 @@
-//! `quorate completions`: what a shell needs to complete the command line.
+//! `quorate completions`: generates shell completion scripts.
 
 use clap_complete::Shell;
 
@@ -9,16 +9,16 @@ use super::output::print_line;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  For bash; the next shell has it:
+  Install for bash; takes effect in the next shell:
     quorate completions bash \\
       >~/.local/share/bash-completion/completions/quorate
-  For zsh, with ~/.zfunc in its fpath:
+  Install for zsh, with ~/.zfunc in fpath:
     quorate completions zsh >~/.zfunc/_quorate
-  For fish:
+  Install for fish:
     quorate completions fish >~/.config/fish/completions/quorate.fish
 ")]
 pub(super) struct Args {
-    /// The shell.
+    /// Shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
 }

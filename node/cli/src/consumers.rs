@@ -1,4 +1,4 @@
-//! `quorate consumers`: who takes messages from a subscription.
+//! `quorate consumers`: lists the consumers attached to a subscription.
 
 use quorate_client::ConsumerStat;
 use serde_json::{Value, json};
@@ -13,9 +13,9 @@ use super::watch::Watched;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Who is at work, and with how much:
+  List the consumers and their in-flight messages:
     quorate consumers orders
-  Those of another subscription, as they come and go:
+  Watch the consumers of another subscription:
     quorate consumers orders --sub billing --watch
 ")]
 pub(super) struct Args {

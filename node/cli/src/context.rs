@@ -1,7 +1,7 @@
-//! `quorate context add|use|list|remove`, `quorate login`: how to reach a cluster, under a name.
+//! `quorate context add|use|list|remove` and `quorate login`: named sets of connection settings.
 //!
-//! The file is `contexts.toml` in `$XDG_CONFIG_HOME/quorate` or `~/.config/quorate`. Only its owner may read
-//! it.
+//! Contexts are stored in `contexts.toml` in `$XDG_CONFIG_HOME/quorate` or `~/.config/quorate`, readable only
+//! by the file's owner.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -22,24 +22,24 @@ use super::units::duration;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Keep the options of a connection under a name, and use them from now on.
+    /// Save connection options as a named context, and make it the current one.
     Add(Named),
-    /// Use another context from now on.
+    /// Switch the current context.
     Use(Named),
-    /// All contexts.
+    /// List all contexts.
     List(List),
-    /// Forget a context.
+    /// Delete a context.
     Remove(Named),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  With the address and a token:
+  Save an endpoint as a context:
     quorate context add shop --endpoint http://127.0.0.1:7400
-  Another one for a single command:
+  Select a context for a single command:
     quorate context list --context shop
-  From now on, and not any more:
+  Switch to a context, then delete it:
     quorate context use shop
     quorate context remove shop
 ")]
@@ -53,9 +53,9 @@ pub(super) struct Named {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Which one is used, and where it leads:
+  List the contexts, their endpoints, and which one is current:
     quorate context list
-  For a program:
+  Print JSON:
     quorate context list -o json
 ")]
 pub(super) struct List {
@@ -66,13 +66,13 @@ pub(super) struct List {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  The password is asked for, unless its file is named:
+  Log in; without --password-file, the command prompts for the password:
     quorate login --user ada --password-file pw
-  For an hour:
+  Log in for one hour:
     quorate login --user ada --password-file pw --ttl 1h
 ")]
 pub(super) struct Login {
-    /// How long the token holds.
+    /// Lifetime of the token.
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = duration)]
     ttl: Duration,
     #[command(flatten)]
@@ -120,12 +120,13 @@ impl Contexts {
         let Some(path) = directory().map(|dir| dir.join("contexts.toml")).filter(|path| path.exists()) else {
             return Ok(Self::default());
         };
-        let text = quorate_tls::secret(&path).map_err(|e| Failure::usage(e.to_string(), "mend the file"))?;
-        toml::from_str(&text).map_err(|e| Failure::usage(format!("{}: {e}", path.display()), "mend the file"))
+        let text = quorate_tls::secret(&path).map_err(|e| Failure::usage(e.to_string(), "fix the file"))?;
+        toml::from_str(&text).map_err(|e| Failure::usage(format!("{}: {e}", path.display()), "fix the file"))
     }
 
     fn write(&self) -> Result<(), Failure> {
-        let dir = directory().ok_or_else(|| Failure::usage("there is no HOME", "set the variable HOME"))?;
+        let dir = directory()
+            .ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
         let text = toml::to_string(self).map_err(|e| Failure::new(e.to_string(), ""))?;
         let (new, path) = (dir.join("contexts.toml.new"), dir.join("contexts.toml"));
         let written = fs::create_dir_all(&dir).and_then(|()| {
@@ -134,7 +135,7 @@ impl Contexts {
             fs::rename(&new, &path)
         });
         written.map_err(|e| {
-            Failure::new(format!("{} is not written: {e}", path.display()), "check the directory")
+            Failure::new(format!("failed to write {}: {e}", path.display()), "check the directory")
         })
     }
 }
@@ -145,7 +146,7 @@ fn directory() -> Option<PathBuf> {
 }
 
 fn unknown(name: &str) -> Failure {
-    Failure::usage(format!("there is no context {name:?}"), "look at `quorate context list`")
+    Failure::usage(format!("there is no context {name:?}"), "see `quorate context list`")
 }
 
 pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
@@ -155,19 +156,19 @@ pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Add(Named { name, options }) => {
             all.context.insert(name.clone(), options.connection()?);
             all.current = Some(name.clone());
-            (name, "is used from now on", options.output)
+            (name, "is now the current context", options.output)
         }
         Cmd::Use(Named { name, options }) => {
             if !all.context.contains_key(&name) {
                 return Err(unknown(&name));
             }
             all.current = Some(name.clone());
-            (name, "is used from now on", options.output)
+            (name, "is now the current context", options.output)
         }
         Cmd::Remove(Named { name, options }) => {
             all.context.remove(&name).ok_or_else(|| unknown(&name))?;
             all.current = all.current.filter(|current| *current != name);
-            (name, "is forgotten", options.output)
+            (name, "was removed", options.output)
         }
     };
     all.write()?;
@@ -200,10 +201,15 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let Login { ttl, options } = args;
     let users = options.client()?.users();
     let Some((me, _)) = users.who_am_i().await? else {
-        return Err(Failure::new("there are no users: everybody may do everything", "just go on"));
+        return Err(Failure::new(
+            "authentication is disabled because the cluster has no users",
+            "continue without logging in",
+        ));
     };
-    let dir = directory().ok_or_else(|| Failure::usage("there is no HOME", "set the variable HOME"))?;
-    fs::create_dir_all(&dir).map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "check it"))?;
+    let dir =
+        directory().ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
+    fs::create_dir_all(&dir)
+        .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "check the directory"))?;
     let token = users.new_token(&me.name);
     // One that nobody else has: the token's own beginning says nothing of its end.
     let name = format!("login-{}", &token.as_str()[4..12]);

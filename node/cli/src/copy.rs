@@ -1,4 +1,4 @@
-//! `quorate copy`: what a queue keeps, into another one, each message once.
+//! `quorate copy`: copies a queue's stored messages to another queue, each exactly once.
 
 use std::sync::Arc;
 
@@ -16,33 +16,33 @@ use super::units::many;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  All that is stored, whoever is done with it:
+  Copy all stored messages, including retained acknowledged ones:
     quorate copy orders payments
-  The last hour of one customer, 100 messages a second:
+  Copy the last hour of one key, at 100 messages per second:
     quorate copy orders shipping --since 1h --key anna --rate 100
 
-A copy has the key, id, headers, subject and priority of its original, and is
-due when that was. Its time to live begins anew. A message whose id the other
-queue has already is not stored again.
+A copy keeps the key, id, headers, subject, priority and delivery time of the
+original. Its TTL restarts. A message is skipped if the target queue already
+has one with the same id.
 
-Another run goes on after the last message that was copied, however the run
-before it ended. The key copy/FROM/TO of the KV says how far it is; with --key
-it is copy/FROM/TO/KEY. Delete it to copy everything again.
+Running the command again resumes after the last copied message, even after a
+crash. Progress is stored in the key-value store under copy/FROM/TO, or
+copy/FROM/TO/KEY with --key. Delete that key to copy everything again.
 ")]
 pub(super) struct Args {
-    /// The queue whose messages are copied; it keeps them.
+    /// Source queue; its messages are not removed.
     #[arg(value_name = "FROM")]
     queue: String,
-    /// The queue that gets them.
+    /// Target queue.
     #[arg(value_name = "TO")]
     target: String,
     #[command(flatten)]
     excerpt: Excerpt,
-    /// At most so many a second [default: as fast as it goes].
+    /// Rate limit in messages per second [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Keep how far it is under this key of the KV, 1 to 200 bytes [default: copy/FROM/TO, with --key
-    /// copy/FROM/TO/KEY].
+    /// Key in the key-value store that records progress, 1 to 200 bytes [default: copy/FROM/TO, or
+    /// copy/FROM/TO/KEY with --key].
     #[arg(long, value_name = "KEY")]
     progress: Option<String>,
     #[command(flatten)]
@@ -51,7 +51,10 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if args.queue == args.target {
-        return Err(Failure::usage("a queue cannot be copied into itself", "name another queue"));
+        return Err(Failure::usage(
+            "a queue cannot be copied into itself",
+            "specify a different target queue",
+        ));
     }
     let mut stop = Stop::listen()?;
     let client = args.options.client()?;
@@ -79,7 +82,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     ended.map_err(|failure| {
         let after = match copied.position {
             0 => String::new(),
-            position => format!("; it goes on after position {position}"),
+            position => format!("; the next run resumes after position {position}"),
         };
         let what = format!("{}; {} copied{after}", failure.what, many(copied.messages, "message"));
         let action = match failure.action.as_str() {
@@ -93,8 +96,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 fn failure(error: Error) -> Failure {
     match error.reason() {
         Some(Reason::PreconditionFailed) => Failure {
-            action: "wait until it is done".into(),
-            ..Failure::from(error).about("another run of this copy is at work")
+            action: "wait for it to finish".into(),
+            ..Failure::from(error).about("another run of this copy is in progress")
         },
         _ => error.into(),
     }
@@ -104,7 +107,7 @@ fn progress_key(args: &Args) -> Result<String, Failure> {
     let of_key = args.excerpt.key.as_ref().map_or_else(String::new, |key| format!("/{key}"));
     let key = args.progress.clone().unwrap_or_else(|| format!("copy/{}/{}{of_key}", args.queue, args.target));
     if key.len() > KV_KEY_BYTES_MAX {
-        let what = format!("the key that says how far a copy is would have {} bytes, and not 200", key.len());
+        let what = format!("the progress key would be {} bytes long; the limit is 200", key.len());
         return Err(Failure::usage(what, "choose a shorter one with --progress"));
     }
     Ok(key)
@@ -120,10 +123,10 @@ fn report(copied: Copied, output: Format) -> Result<(), Failure> {
     }
     let mut line = format!("{} copied", many(copied.messages, "message"));
     if copied.duplicates > 0 {
-        line.push_str(&format!(", {} had the id of one that is there", copied.duplicates));
+        line.push_str(&format!(", {} skipped as duplicates by id", copied.duplicates));
     }
     if copied.position_before > 0 {
-        line.push_str(&format!("; those up to position {} were copied before", copied.position_before));
+        line.push_str(&format!("; messages up to position {} were copied earlier", copied.position_before));
     }
     print_line(&line)
 }

@@ -1,4 +1,4 @@
-//! `quorate debug bundle`: one archive of what the members report, to attach to a report of a problem.
+//! `quorate debug bundle`: collects diagnostics from all members into one archive for a bug report.
 
 use std::fs::{OpenOptions, Permissions};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
@@ -21,17 +21,17 @@ const ROOT: &str = "quorate-bundle";
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Write the status, versions, settings, logs and metrics of all members into one archive.
+    /// Collect the status, versions, settings, logs and metrics of all members into one archive.
     ///
-    /// It has names and addresses, and neither messages nor credentials.
+    /// The archive contains names and addresses, but no messages or credentials.
     #[command(after_help = "\
 Examples:
-  Make one, and list its files:
+  Create a bundle and list its files:
     quorate debug bundle problem.tar
     tar tf problem.tar
 ")]
     Bundle {
-        /// The archive, in the format of tar. A file of this name is replaced.
+        /// Path of the tar archive. An existing file is overwritten.
         #[arg(default_value = "quorate-bundle.tar")]
         file: PathBuf,
         #[command(flatten)]
@@ -49,14 +49,14 @@ struct Bundle {
 pub(super) async fn run(Cmd::Bundle { file, options }: Cmd) -> Result<(), Failure> {
     let bundle = Bundle::gather(&options.client_within(WAIT_TIMEOUT)?.cluster()).await?;
     let unwritten =
-        |e| Failure::new(format!("{} is not written: {e}", file.display()), "choose another file");
+        |e| Failure::new(format!("failed to write {}: {e}", file.display()), "choose another file");
     bundle.write(&file).map_err(unwritten)?;
     let file = file.display().to_string();
     match options.output {
         Format::Json => print_json(&json!({ "file": file, "missing": bundle.missing })),
         Format::Table => {
             bundle.missing.iter().for_each(|what| warn(&format!("{what} is missing: see its .error file")));
-            print_line(&format!("the bundle is in {file}"))
+            print_line(&format!("wrote the bundle to {file}"))
         }
     }
 }

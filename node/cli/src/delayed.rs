@@ -1,4 +1,4 @@
-//! `quorate delayed cancel|reschedule`.
+//! `quorate delayed cancel|reschedule`: manages delayed messages that are not due yet.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,9 +13,9 @@ use super::units::{duration, time};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Take a message that is not due yet out of the queue.
+    /// Remove a delayed message from the queue before it is due.
     Cancel(Cancel),
-    /// Have a message that is not due yet fall due at another time.
+    /// Change the delivery time of a delayed message before it is due.
     Reschedule(Reschedule),
 }
 
@@ -23,9 +23,9 @@ pub(super) enum Cmd {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct Named {
-    /// The message's position.
+    /// Position of the message.
     position: Option<u64>,
-    /// The message's id.
+    /// Id of the message.
     #[arg(long, value_name = "ID")]
     id: Option<String>,
 }
@@ -44,9 +44,9 @@ impl Named {
     override_usage = "quorate delayed cancel [OPTIONS] <QUEUE> <POSITION|--id <ID>>",
     after_help = "\
 Examples:
-  By the position that `publish` told:
+  Cancel by the position that `publish` printed:
     quorate delayed cancel orders 7
-  By its id:
+  Cancel by message id:
     quorate delayed cancel orders --id remind-8
 "
 )]
@@ -64,9 +64,9 @@ pub(super) struct Cancel {
     override_usage = "quorate delayed reschedule [OPTIONS] <--delay <DURATION>|--at <TIME>> <QUEUE> <POSITION|--id <ID>>",
     after_help = "\
 Examples:
-  An hour from now:
+  Deliver one hour from now:
     quorate delayed reschedule orders 7 --delay 1h
-  At a time:
+  Deliver at a specific time:
     quorate delayed reschedule orders --id remind-8 \\
       --at 2035-12-24T18:00:00Z
 "
@@ -76,10 +76,10 @@ pub(super) struct Reschedule {
     queue: String,
     #[command(flatten)]
     message: Named,
-    /// When it is due, such as 2026-12-24T18:00:00Z.
+    /// New delivery time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "delay", conflicts_with = "delay")]
     at: Option<SystemTime>,
-    /// How long from now it is due, by this machine's clock.
+    /// New delay, counted from now on this machine's clock.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
     #[command(flatten)]

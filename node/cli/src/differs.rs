@@ -1,4 +1,4 @@
-//! What is there already under a name has other settings: which ones.
+//! Lists the settings that differ when a queue or subscription already exists with other settings.
 
 use std::collections::BTreeSet;
 

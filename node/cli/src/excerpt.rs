@@ -1,4 +1,4 @@
-//! Which of the messages that a queue stores: `--since`, `--to`, `--key`.
+//! The `--since`, `--to` and `--key` options, which select stored messages for `read` and `copy`.
 
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,13 +10,14 @@ use super::units::{Last, last, past};
 /// A part of a log. The node begins where it is asked to; the rest is looked at here, message by message.
 #[derive(clap::Args)]
 pub(super) struct Excerpt {
-    /// Begin at the first message that was published at this time or later; 1h: an hour ago.
+    /// Start at the first message published at or after this time; 1h means one hour ago.
     #[arg(long, value_name = "TIME|1h", value_parser = past)]
     pub(super) since: Option<SystemTime>,
-    /// End after this position, or with what was published until this time [default: at the last message].
+    /// Stop after this position, or after the last message published by this time [default: the last
+    /// message].
     #[arg(long, value_name = "POSITION|TIME|1h", value_parser = last)]
     pub(super) to: Option<Last>,
-    /// Only messages of this key. All are transferred and looked at here: begin late in a long queue.
+    /// Only messages with this key. Filtering is done in the client, so on a long queue also limit the range.
     #[arg(long)]
     pub(super) key: Option<String>,
 }

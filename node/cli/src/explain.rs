@@ -1,4 +1,4 @@
-//! `quorate explain`: why nothing, or not more, is being handed out.
+//! `quorate explain`: reports why a subscription is not delivering messages, or not delivering more.
 
 use quorate_client::Obstacle;
 use serde_json::{Map, Value};
@@ -13,7 +13,7 @@ use super::watch::Watched;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Why consumers get nothing:
+  Find out why consumers receive nothing:
     quorate explain orders
   Watch another subscription:
     quorate explain orders --sub billing --watch
@@ -31,7 +31,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
             return obstacles.iter().try_for_each(|obstacle| frame.json(&to_json(obstacle)));
         }
         if obstacles.is_empty() {
-            return frame.line("messages are being handed out");
+            return frame.line("messages are being delivered");
         }
         obstacles.iter().try_for_each(|obstacle| frame.line(&text(obstacle, &of)))
     };
@@ -53,58 +53,57 @@ fn text(obstacle: &Obstacle, Watched { queue, sub, .. }: &Watched) -> String {
         }
         Obstacle::NoConsumer { since_ms } => format!("no consumer is attached{}", since(*since_ms)),
         Obstacle::Away { consumer, messages } => format!(
-            "{} has no connection; it holds {}, which others get when its session ends",
+            "{} is disconnected; it holds {}, to be redelivered when its session expires",
             who(consumer),
             many(*messages, "message")
         ),
         Obstacle::Active { consumer, messages } => format!(
-            "{} attached first and gets all messages; it holds {} and takes no more until it settles some",
+            "{} is the single active consumer; it holds {} and receives no more until it settles some",
             who(consumer),
             many(*messages, "message")
         ),
         Obstacle::NoCredit { consumers } => {
-            format!("{} hold as much as they may, and nobody else is there", many(*consumers, "consumer"))
+            format!("all connected consumers are at their credit (prefetch) limit: {consumers} in total")
         }
-        Obstacle::Empty => "there is no message that is not done".into(),
+        Obstacle::Empty => "the queue is empty: this subscription has no unacknowledged messages".into(),
         Obstacle::Looking { positions } => {
             let positions = many(*positions, "position");
-            format!("not looked at yet: {positions}, since the subscription is new or was moved")
+            format!("not scanned yet: {positions}, because the subscription is new or was moved")
         }
         Obstacle::Delayed { messages } => format!("not due yet: {}", many(*messages, "message")),
         Obstacle::Alone { position, .. } => {
-            format!("consumers died with message {position}: it waits for a consumer that holds nothing else")
+            format!("consumers died while holding message {position}, so it waits for an idle consumer")
         }
         Obstacle::Retrying { position, key, until_ms, behind } => {
             let (key, until) = (of(key), rfc3339(*until_ms));
-            format!("message {position}{key} waits until {until} for another attempt; behind it: {behind}")
+            format!("message {position}{key} will be retried at {until}; waiting behind it: {behind}")
         }
         Obstacle::Blocked { position, key, behind } => format!(
-            "message {position}{} is parked; behind it: {behind}; `quorate parked redrive {queue}{of_sub}` or `discard`",
+            "message {position}{} is parked; waiting behind it: {behind}; \
+             run `quorate parked redrive {queue}{of_sub}` or `discard`",
             of(key)
         ),
         Obstacle::KeyParked { key, messages } => {
             let key = if key.is_empty() { "a key".to_owned() } else { format!("key {}", printable(key, 64)) };
-            format!(
-                "{key} is parked; behind its failed message: {messages}; `quorate parked redrive {queue}{of_sub}`"
-            )
+            format!("{key} is parked; blocked messages: {messages}; `quorate parked redrive {queue}{of_sub}`")
         }
         Obstacle::Held { position, key, consumer, until_ms, behind } => {
-            let (key, until) = (of(key), rfc3339(*until_ms));
-            format!("{} holds message {position}{key} until {until}; behind it: {behind}", who(consumer))
+            let (key, until, consumer) = (of(key), rfc3339(*until_ms), who(consumer));
+            format!("{consumer} holds message {position}{key} until {until}; waiting behind it: {behind}")
         }
         Obstacle::Failed { messages } => {
-            format!("waiting for another attempt: {}", many(*messages, "message"))
+            format!("waiting for a retry: {}", many(*messages, "message"))
         }
         Obstacle::Parked { messages } => {
-            format!("parked: {}; `quorate parked list {queue}{of_sub}` says why", many(*messages, "message"))
+            format!("parked: {}; `quorate parked list {queue}{of_sub}` shows why", many(*messages, "message"))
         }
         Obstacle::Leased { messages, consumer, position, until_ms } => format!(
-            "in the hands of consumers: {}; {} holds message {position} until {}",
+            "in flight: {}; {} holds message {position} until {}",
             many(*messages, "message"),
             who(consumer),
             rfc3339(*until_ms)
         ),
-        _ => "a reason that this version does not know".into(),
+        _ => "blocked for a reason that this version of quorate does not recognize".into(),
     }
 }
 

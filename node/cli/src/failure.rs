@@ -1,4 +1,4 @@
-//! How a command fails: what happened and why, what to do, and with which exit code.
+//! The error type of all commands: a message, a suggested action and an exit code.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -143,15 +143,16 @@ impl From<Error> for Failure {
 /// What to do, where the command line knows more than the client.
 fn action(error: &Error) -> String {
     match error {
-        Error::Config(_) => "correct the option of that name; --help says what it may be".into(),
+        Error::Config(_) => "correct that option; see --help for valid values".into(),
         Error::NoLeader { .. } => {
-            "if no cluster runs, start one with `quorate dev`. Otherwise check --endpoint (or QUORATE_ENDPOINT). A majority of \
-             the nodes must reach each other, and this machine must reach the leader's --advertise-client-addr"
+            "if no cluster is running, start one with `quorate dev`. Otherwise check --endpoint (or \
+             QUORATE_ENDPOINT). A majority of the nodes must be able to reach each other, and this machine \
+             must be able to reach the leader's --advertise-client-addr"
                 .into()
         }
         Error::Protocol(_) => {
-            "check that --endpoint names the port for clients (7400 by default), not the port for peers or for HTTP; if \
-             it does, this command and the nodes have versions that do not go together"
+            "check that --endpoint uses the port for clients (7400 by default), not the port for peers or \
+             for HTTP; if it does, the versions of this command and the nodes are incompatible"
                 .into()
         }
         error => error.action(),

@@ -1,4 +1,4 @@
-//! What one look at the cluster shows.
+//! Buffers the output of a command, or of one `--watch` refresh, before writing it to standard output.
 
 use std::io::Write as _;
 

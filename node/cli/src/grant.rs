@@ -1,4 +1,4 @@
-//! `quorate grant add|remove`: what users may do.
+//! `quorate grant add|remove`: manages user permissions.
 
 use quorate_client::{Grant, Permission, Resource};
 use serde_json::{Value, json};
@@ -9,9 +9,9 @@ use super::user::done;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Give a user permissions besides those that it has.
+    /// Grant additional permissions to a user.
     Add(Args),
-    /// Take permissions from a user that it has for just this pattern.
+    /// Revoke permissions that a user was granted for exactly this pattern.
     Remove(Args),
 }
 
@@ -19,21 +19,21 @@ pub(super) enum Cmd {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  All queues that begin with `order`:
+  Grant access to all queues whose name starts with `order`:
     quorate grant add shop publish,consume 'order*' --token-file ada.token
-  Keys of the KV, and subjects:
+  Grant access to keys in the key-value store, and to subjects:
     quorate grant add shop publish,peek 'order/*' --key --token-file ada.token
     quorate grant add shop publish 'orders.>' --subject --token-file ada.token
-  Not any more:
+  Revoke a permission:
     quorate grant remove shop consume 'order*' --token-file ada.token
 ")]
 pub(super) struct Args {
     /// Name of the user.
     user: String,
-    /// publish, consume, peek, redrive, manage or admin; several with commas between them.
+    /// Comma-separated permissions: publish, consume, peek, redrive, manage or admin.
     #[arg(value_delimiter = ',', value_name = "PERMISSION,…", required = true)]
     permissions: Vec<Permission>,
-    /// A name, or its beginning and a `*`.
+    /// An exact name, or a prefix followed by `*`.
     pattern: String,
     #[command(flatten)]
     of: Of,
@@ -44,10 +44,10 @@ pub(super) struct Args {
 /// What a name is of.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(super) struct Of {
-    /// It names subjects that messages are published to, instead of queues: `orders.*.created`, `orders.>`.
+    /// Match subjects instead of queues, such as `orders.*.created` or `orders.>`.
     #[arg(long)]
     subject: bool,
-    /// It names keys of the KV, instead of queues.
+    /// Match keys in the key-value store instead of queues.
     #[arg(long, conflicts_with = "subject")]
     key: bool,
 }
@@ -70,7 +70,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Add(_) => users.grant(&args.user, grant).await?,
         Cmd::Remove(_) => users.revoke(&args.user, grant).await?,
     }
-    let what = if matches!(subcommand, Cmd::Add(_)) { "may do more" } else { "may do less" };
+    let what = if matches!(subcommand, Cmd::Add(_)) {
+        "was granted the permissions"
+    } else {
+        "had the permissions revoked"
+    };
     done(&args.user, what, args.options.output)
 }
 

@@ -1,6 +1,6 @@
-//! Words that people bring from other brokers, and what to type instead.
+//! Recognizes commands and options from other brokers and suggests the Quorate equivalent.
 //!
-//! The nearest spelling would mislead: it is `delete` for `declare`, and `--park` for `--ack`.
+//! A suggestion by spelling alone would mislead: it offers `delete` for `declare`, and `--park` for `--ack`.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
@@ -32,14 +32,14 @@ const HABITS: &[(&[&str], &str)] = &[
         &["--partitions", "--partition"],
         "there are no partitions: `quorate queue create --order key` keeps the order of each key",
     ),
-    (&["--replication-factor", "--replicas"], "leave it out: each node of the cluster stores every queue"),
-    (&["--durable", "--persistent"], "leave it out: every queue and every message is durable"),
+    (&["--replication-factor", "--replicas"], "omit it: every node of the cluster stores every queue"),
+    (&["--durable", "--persistent"], "omit it: every queue and every message is durable"),
     (&["--prefetch"], "use `quorate receive --credit`"),
     (
         &["--from-beginning", "--offset"],
         "`quorate read --from` reads stored messages; `quorate sub seek` moves a subscription",
     ),
-    (&["--bootstrap-server", "--broker-list"], "name the nodes with --endpoint"),
+    (&["--bootstrap-server", "--broker-list"], "specify the nodes with --endpoint"),
     (
         &["--order"],
         "the order is fixed at creation: see `quorate queue create --order` and `quorate sub create --order`",
@@ -49,7 +49,7 @@ const HABITS: &[(&[&str], &str)] = &[
 /// The failure to report instead of this error, if the error is about one of the words.
 pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
     let (context, kind) = match error.kind() {
-        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, "verb"),
+        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, "subcommand"),
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, "option"),
         _ => return None,
     };

@@ -1,4 +1,4 @@
-//! `quorate health`: one question for scripts and probes, answered by the exit code.
+//! `quorate health`: runs one health check and reports the result in the exit code, for scripts and probes.
 
 use quorate_client::{Client, DiskState, ReplicaStatus, Role};
 use serde_json::json;
@@ -16,13 +16,14 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whether the cluster takes requests:
+  Check that the cluster accepts requests:
     quorate health
-  Whether a node may be taken down now:
+  Check that a node can be shut down without losing quorum:
     quorate health --check quorum-critical
 ")]
 pub(super) struct Args {
-    /// What is looked at. The exit code is 0 if it is well, 1 if not, and 3 or 4 if nobody could be asked.
+    /// Check to run. The exit code is 0 if it passes, 1 if it fails, and 3 or 4 if the cluster is
+    /// unreachable.
     #[arg(long, value_name = "WHAT", value_enum, default_value_t = Check::Ready)]
     check: Check,
     #[command(flatten)]
@@ -31,17 +32,17 @@ pub(super) struct Args {
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
-    /// A leader has a majority.
+    /// The cluster has a leader and a quorum.
     Ready,
-    /// A majority of the voters answers.
+    /// A majority of the voters is reachable.
     Quorum,
-    /// One more voter may fail.
+    /// The cluster can tolerate one more voter failure.
     QuorumCritical,
-    /// Every disk has room and keeps up.
+    /// No disk is low on space or stalled.
     Disk,
-    /// The clocks of the nodes agree within a second.
+    /// The nodes' clocks are within one second of each other.
     Clock,
-    /// No message of the namespace is parked.
+    /// The namespace has no parked messages.
     Parked,
     /// No replica lags by more than 10,000 entries.
     Lag,
@@ -51,9 +52,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.client()?;
     let (problems, action) = match args.check {
         Check::Parked => {
-            (parked(&client).await?, "look at `quorate parked list`, then redrive or discard them")
+            (parked(&client).await?, "see `quorate parked list`, then redrive or discard the messages")
         }
-        check => (of_replicas(check, &client.cluster().status().await?), "look at `quorate cluster status`"),
+        check => (of_replicas(check, &client.cluster().status().await?), "see `quorate cluster status`"),
     };
     let ok = problems.is_empty();
     match args.options.output {

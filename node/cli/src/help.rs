@@ -1,4 +1,4 @@
-//! The command line as a whole: how help is laid out, and when it is coloured.
+//! Layout and colours of the `--help` output.
 
 use clap::builder::StyledStr;
 use clap::builder::styling::{AnsiColor, Styles};
@@ -24,9 +24,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Queues",
         &["queue", "sub", "stat", "explain", "consumers", "producers", "namespace", "export", "import"],
     ),
-    ("The cluster", &["cluster", "health", "backup", "inspect", "debug", "bench"]),
-    ("Who may do what", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
-    ("This command", &["context", "completions", "man", "help"]),
+    ("Cluster", &["cluster", "health", "backup", "inspect", "debug", "bench"]),
+    ("Access control", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
+    ("Command line", &["context", "completions", "man", "help"]),
 ];
 
 const STYLES: Styles = Styles::styled()
@@ -62,7 +62,7 @@ fn verbs(command: &Command) -> StyledStr {
         for name in names {
             let about = command.find_subcommand(name).and_then(|subcommand| subcommand.get_about());
             let about = about.map_or_else(
-                || "Show help, also of a verb: quorate help publish".into(),
+                || "Show help for a command, such as: quorate help publish".into(),
                 ToString::to_string,
             );
             let _ = writeln!(text, "  {literal}{name:<13}{literal:#}{about}");

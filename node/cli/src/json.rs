@@ -1,4 +1,4 @@
-//! Messages as JSON objects; their keys are part of the interface.
+//! The JSON representation of messages. Its keys are a stable interface.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -72,22 +72,22 @@ pub(super) fn headers<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) ->
 
 /// What [`put_bytes`] has put under `name`: a text, or bytes in Base64 if the name says so.
 pub(super) fn bytes(name: &str, value: &Value) -> Result<Bytes, String> {
-    let text = value.as_str().ok_or_else(|| format!("{name:?} is no text"))?;
+    let text = value.as_str().ok_or_else(|| format!("{name:?} is not a string"))?;
     if !name.ends_with(BASE64) {
         return Ok(Bytes::copy_from_slice(text.as_bytes()));
     }
-    STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("{name:?} is no Base64: {error}"))
+    STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("{name:?} is not valid Base64: {error}"))
 }
 
 /// What [`headers`] has made an object of.
 pub(super) fn read_headers(object: &Value) -> Result<Vec<(String, Bytes)>, String> {
-    let object = object.as_object().ok_or("\"headers\" is no object")?;
+    let object = object.as_object().ok_or("\"headers\" is not an object")?;
     let mut headers = Vec::new();
     for (name, value) in object {
         let values = value.as_array().map_or_else(|| std::slice::from_ref(value), Vec::as_slice);
         let plain = name.strip_suffix(BASE64).unwrap_or(name);
         for value in values {
-            let value = bytes(name, value).map_err(|problem| format!("of \"headers\", {problem}"))?;
+            let value = bytes(name, value).map_err(|problem| format!("in \"headers\", {problem}"))?;
             headers.push((plain.to_owned(), value));
         }
     }

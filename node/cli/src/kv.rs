@@ -1,4 +1,4 @@
-//! `quorate kv get|list|put|delete|wait`: the KV of a namespace.
+//! `quorate kv get|list|put|delete|wait`: access to a namespace's key-value store.
 
 use std::time::Duration;
 
@@ -19,26 +19,26 @@ const VALUE_CHARS: usize = 60;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Print the value of a key; exit 1 if it is absent.
+    /// Print the value of a key; exits with 1 if the key does not exist.
     Get(Get),
-    /// The keys that begin with a prefix, in the order of their bytes.
+    /// List keys, optionally by prefix, in byte order.
     List(List),
-    /// Write a key.
+    /// Set the value of a key.
     Put(Put),
     /// Delete a key.
     Delete(Delete),
-    /// Wait until a key has another version, and print it if it is not gone; exit 3 if that takes too long.
+    /// Wait for a key's version to change, then print its value if it exists; exits with 3 on timeout.
     Wait(Wait),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  The value, bare:
+  Print only the value:
     quorate kv get order/1
-  With its version, which `--if-version` takes:
+  Include the version, for use with `--if-version`:
     quorate kv get order/1 -o json
-  Until it changes, and on:
+  Watch the value:
     quorate kv get order/1 --watch
 ")]
 pub(super) struct Get {
@@ -53,13 +53,13 @@ pub(super) struct Get {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  All keys:
+  List all keys:
     quorate kv list
-  Those of one kind, for a program:
+  List the keys with a prefix, as JSON:
     quorate kv list order/ -o json
 ")]
 pub(super) struct List {
-    /// Only keys that begin with this.
+    /// Only keys with this prefix.
     #[arg(default_value = "")]
     prefix: String,
     #[command(flatten)]
@@ -71,9 +71,9 @@ pub(super) struct List {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whatever it was before:
+  Set a key unconditionally:
     quorate kv put order/1 paid
-  Only if it is absent, and only for a while: a lock
+  Take a lock: set the key only if it does not exist, with an expiry:
     quorate kv put lock/7 'worker a' --if-version 0 --ttl 30s
 ")]
 pub(super) struct Put {
@@ -81,10 +81,10 @@ pub(super) struct Put {
     key: String,
     /// The value, at most 64 KiB.
     value: String,
-    /// Only if the key has this version; 0: only if it is absent [default: whatever it has].
+    /// Write only if the key has this version; 0: only if it does not exist [default: any version].
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// The key is absent again so long after [default: never].
+    /// Delete the key automatically after this time [default: never].
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -94,15 +94,15 @@ pub(super) struct Put {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whatever it has:
+  Delete a key unconditionally:
     quorate kv delete order/1
-  Only if nobody wrote it since it had this version:
+  Delete it only if it still has this version:
     quorate kv delete order/2 --if-version 2
 ")]
 pub(super) struct Delete {
     /// The key.
     key: String,
-    /// Only if the key has this version [default: whatever it has].
+    /// Delete only if the key has this version [default: any version].
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
     #[command(flatten)]
@@ -112,18 +112,18 @@ pub(super) struct Delete {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Until it is there:
+  Wait until the key exists:
     quorate kv wait order/1
-  Until it has another version than this one:
+  Wait up to ten seconds for the version to change from 1:
     quorate kv wait order/1 --since 1 --for 10s
 ")]
 pub(super) struct Wait {
     /// The key.
     key: String,
-    /// The version that is known; 0: the key is absent.
+    /// Return when the version differs from this one; 0 stands for a key that does not exist.
     #[arg(long, value_name = "VERSION", default_value_t = 0)]
     since: u64,
-    /// At most so long.
+    /// Maximum time to wait.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, default_value = "30s")]
     at_most: Duration,
     #[command(flatten)]
@@ -151,7 +151,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Wait(args) => {
             let found = args.options.client()?.kv().wait(&args.key, args.since, args.at_most).await?;
             if found.as_ref().map_or(0, |found| found.version) == args.since {
-                let what = format!("the key {:?} did not change in time", args.key);
+                let what = format!("timed out waiting for the key {:?} to change", args.key);
                 return Err(Failure::time(what, "allow more time with --for"));
             }
             match (found, args.options.output) {
@@ -192,8 +192,8 @@ async fn get(args: Get) -> Result<(), Failure> {
         (None, Format::Table) if args.watch.is_on() => frame.line("absent"),
         (None, _) => {
             let action =
-                format!("write it first: `quorate kv put {} VALUE`, or look at `quorate kv list`", args.key);
-            Err(Failure::new(format!("the key {:?} is absent", args.key), action))
+                format!("create it with `quorate kv put {} VALUE`, or see `quorate kv list`", args.key);
+            Err(Failure::new(format!("the key {:?} does not exist", args.key), action))
         }
     };
     args.watch.show(&args.options, look).await

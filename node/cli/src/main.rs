@@ -1,8 +1,9 @@
-//! The `quorate` command: one file a verb, this one only dispatches.
+//! The `quorate` command. This file parses the arguments and dispatches to one module per subcommand.
 //!
-//! Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no leader or no connection;
-//! of a node, 5 its data directory is gone, 6 it was asked to stop and its disk did not answer in time, 7 its
-//! program cannot read what the cluster writes, 8 it was removed from the cluster, 9 its state differs.
+//! Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection. A
+//! node can also exit with 5 (data directory is gone), 6 (shutdown timed out on an unresponsive disk), 7
+//! (unsupported data format version), 8 (removed from the cluster) or 9 (state diverged from the other
+//! replicas).
 
 mod advice;
 mod audit;
@@ -74,7 +75,7 @@ use failure::Failure;
 use options::Options;
 use output::Format;
 
-/// A queue cluster in which every change is a Raft log entry.
+/// A message broker replicated with Raft.
 #[derive(Parser)]
 #[command(
     name = "quorate",
@@ -82,15 +83,16 @@ use output::Format;
     propagate_version = true,
     after_help = "\
 Examples:
-  A cluster to try it with, in another terminal:
+  Start a local cluster, in another terminal:
     quorate dev --ephemeral
-  A queue, a message in, a message out:
+  Create a queue, publish a message and receive it:
     quorate queue create invoices --order total
     quorate publish invoices '{\"id\":1}'
     quorate receive invoices --count 1
 
-Durations read 500ms, 5s, 7d; sizes 64KiB, 10GiB; times 2026-12-24T18:00:00Z. Every verb has help with examples: `quorate publish --help`.
-Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 ran out of time, 4 no leader or no connection.
+Write durations as 500ms, 5s or 7d, sizes as 64KiB or 10GiB, and times as 2026-12-24T18:00:00Z.
+Options go after the subcommand. Every subcommand has help with examples: `quorate publish --help`.
+Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection.
 "
 )]
 struct Cli {
@@ -100,10 +102,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Cmd {
-    /// A whole cluster in one process, for trying it.
+    /// Run a local development cluster in one process.
     #[cfg(feature = "node")]
     Dev(server::dev::Args),
-    /// One node.
+    /// Run one node of a cluster.
     #[cfg(feature = "node")]
     Serve(Box<server::serve::Args>),
     /// Create, list, show, update, purge and delete queues.
@@ -111,217 +113,217 @@ enum Cmd {
         subcommand,
         after_help = "\
 Examples:
-  Make one, and see what it holds:
+  Create a queue and show it:
     quorate queue create orders
     quorate queue show orders
 "
     )]
     Queue(queue::Cmd),
-    /// Create, list, show, update, pause, move and delete subscriptions of a queue.
+    /// Manage the subscriptions (consumer groups) of a queue.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  A second view of a queue, with progress of its own:
+  Add a second subscription, which tracks its own progress:
     quorate sub create orders audit
     quorate sub list orders
 "
     )]
     Sub(sub::Cmd),
-    /// Publish a message, or those of a file.
+    /// Publish a message, or messages from a file, to a queue.
     Publish(publish::Args),
-    /// Publish a message to a subject: every queue with a route that matches gets it.
+    /// Publish a message by subject to every queue with a matching route.
     Route(route::Args),
-    /// Receive messages and acknowledge each after it has been written out.
+    /// Receive messages, print them and acknowledge them.
     Receive(receive::Args),
-    /// Ask a question, and wait for the one answer as long as --timeout says.
+    /// Send a request and wait for its reply, up to --timeout.
     Request(request::Args),
-    /// Look at messages without leasing them.
+    /// Show messages and their delivery state without consuming them.
     Peek(peek::Args),
-    /// Read a queue like a log, without leasing anything.
+    /// Read a queue's stored messages like a log, without consuming them.
     Read(read::Args),
-    /// Copy what a queue keeps into another one, each message once.
+    /// Copy a queue's stored messages to another queue, exactly once.
     Copy(copy::Args),
-    /// What became of a message: who published it, who had it, how it was settled.
+    /// Show a message's history: publish, deliveries and outcome.
     Trace(trace::Args),
-    /// Why nothing, or not more, is being handed out.
+    /// Explain why messages are not being delivered.
     Explain(explain::Args),
-    /// Who takes messages from a subscription, and how many each has in hand.
+    /// List a subscription's consumers and their in-flight messages.
     Consumers(consumers::Args),
-    /// The producer sessions that are remembered.
+    /// List producer sessions.
     Producers(producers::Args),
-    /// Messages that were set aside: list, redrive or discard them.
+    /// List, redrive, discard or move parked (dead-lettered) messages.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  What failed for good, and another try:
+  List the parked messages, then retry them:
     quorate parked list orders
     quorate parked redrive orders
 "
     )]
     Parked(parked::Cmd),
-    /// Messages that are not due yet: cancel them, or move their time.
+    /// Cancel or reschedule delayed messages.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Not at all, or later:
+  Cancel one delayed message and postpone another:
     quorate delayed cancel orders 7
     quorate delayed reschedule orders --id remind-8 --delay 1h
 "
     )]
     Delayed(delayed::Cmd),
-    /// Messages that are published again and again, by a timetable.
+    /// Publish messages on a cron schedule.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  A report every night, and what else is planned:
+  Publish a message every night, and list the schedules:
     quorate schedule create nightly orders report --cron @daily --tz Asia/Tokyo
     quorate schedule list
 "
     )]
     Schedule(schedule::Cmd),
-    /// Settle, publish and write keys in one step, all or nothing.
+    /// Acknowledge, publish and write keys in one atomic transaction.
     Transact(transact::Args),
-    /// The KV of the namespace: read, write, delete, wait.
+    /// Read, write and watch keys in the namespace's key-value store.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Small values with versions, by keys:
+  Write a key and read it back:
     quorate kv put order/1 paid
     quorate kv get order/1
 "
     )]
     Kv(kv::Cmd),
-    /// Exact figures of one subscription of a queue: `default`, unless --sub names another.
+    /// Show exact message counts for a subscription of a queue.
     Stat(stat::Args),
-    /// The cluster's members and their state.
+    /// Show cluster status; manage members, backups and upgrades.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Who leads, who lags, whose disk is full:
+  Show the leader, replication lag and disk space:
     quorate cluster status
     quorate cluster status --watch
 "
     )]
     Cluster(cluster::Cmd),
-    /// Check a backup that `cluster backup` has made.
+    /// Verify a backup made by `cluster backup`.
     #[cfg(feature = "node")]
     #[command(subcommand, after_help = backup::EXAMPLES)]
     Backup(backup::Cmd),
     /// Read the data directory of a stopped node.
     #[cfg(feature = "node")]
     Inspect(inspect::Args),
-    /// Print the definitions of namespaces, queues, subscriptions and users.
+    /// Export the definitions of namespaces, queues, subscriptions and users.
     Export(definitions::export::Args),
-    /// Create and update what a file of definitions has.
+    /// Create or update definitions from an exported file.
     Import(definitions::import::Args),
-    /// Whether the cluster is well, by the exit code: for scripts and probes.
+    /// Run a health check, for scripts and probes.
     Health(health::Args),
-    /// Collect what is needed to investigate a problem.
+    /// Collect diagnostics for troubleshooting.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  An archive to attach to a report, also under a name of your own:
+  Create an archive for a bug report, with the default or a given name:
     quorate debug bundle
     quorate debug bundle monday.tar
 "
     )]
     Debug(debug::Cmd),
-    /// Measure this cluster, and check what it promises while measuring.
+    /// Benchmark the cluster and verify its delivery guarantees.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  What this cluster does here:
+  Measure throughput and latency:
     quorate bench pipeline --seconds 2
     quorate bench publish --size 16KiB --seconds 2
 "
     )]
     Bench(bench::Cmd),
-    /// Namespaces: queues, sessions and keys of their own, and quotas.
+    /// Manage namespaces, which isolate queues, sessions and keys, and their quotas.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  One for a team, with a queue in it:
+  Create a namespace for a team, and a queue in it:
     quorate namespace create shop --max-queues 100
     quorate queue create invoices --namespace shop
 "
     )]
     Namespace(namespace::Cmd),
-    /// Users: create, list and delete them. As long as there are none, everybody may do everything.
+    /// Manage users. Authentication is disabled until the first user is created.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  An administrator; from now on every command says who asks:
+  Create an administrator; every later command must authenticate:
     quorate user create ada --admin --token laptop --to ada.token
     quorate user list --token-file ada.token
 "
     )]
     User(user::Cmd),
-    /// Tokens, by which programs show who they are.
+    /// Create and revoke authentication tokens.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  One for a server, and its end:
+  Create a token for a server, then revoke it:
     quorate token create shop server-7 --to shop.token --token-file ada.token
     quorate token revoke shop server-7 --token-file ada.token
 "
     )]
     Token(token::Cmd),
-    /// What users may do.
+    /// Grant and revoke user permissions.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Publish to a queue and receive from it:
+  Allow a user to publish to a queue and consume from it:
     quorate grant add shop publish,consume orders --token-file ada.token
-  No longer:
+  Revoke one of the permissions:
     quorate grant remove shop consume orders --token-file ada.token
 "
     )]
     Grant(grant::Cmd),
-    /// Who administered what: the last 100,000 acts.
+    /// Show the audit log: the last 100,000 administrative operations.
     Audit(audit::Args),
-    /// Exchange a password for a token that ends by itself, and use it from now on.
+    /// Log in with a password, and save an expiring token for later commands.
     Login(context::Login),
-    /// How to reach clusters, under names.
+    /// Manage named connection settings.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Keep what was said of a connection, and look at it:
+  Save connection settings as a context, and list the contexts:
     quorate context add here --endpoint http://127.0.0.1:7400
     quorate context list
 "
     )]
     Context(context::Cmd),
-    /// As whom the cluster knows this command.
+    /// Show the authenticated user and its permissions.
     Whoami(whoami::Args),
-    /// Whether a user may do something.
+    /// Check whether a user has a permission.
     Can(whoami::Can),
-    /// Certificates for encrypted connections: make an authority, and let it sign.
+    /// Create a certificate authority (CA) and issue TLS certificates.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  An authority, and a certificate for a node on this machine:
+  Create a CA, and a certificate for a node on this machine:
     quorate tls init --dir tls-here
     quorate tls issue n1 --dir tls-here
 "
     )]
     Tls(tls::Cmd),
-    /// Print what a shell needs to complete this command.
+    /// Print a shell completion script.
     Completions(completions::Args),
-    /// Print a manual page, or write all of them.
+    /// Print a man page, or write all man pages to a directory.
     Man(man::Args),
 }
 
@@ -341,7 +343,9 @@ fn main() -> ExitCode {
     }
     let runtime = match runtime_for(&mut cli.subcommand) {
         Ok(runtime) => runtime,
-        Err(error) => return Failure::new(format!("the runtime cannot start: {error}"), "").report(format),
+        Err(error) => {
+            return Failure::new(format!("failed to start the async runtime: {error}"), "").report(format);
+        }
     };
     let outcome = runtime.block_on(async {
         let failure = match (run(cli.subcommand).await, &options) {

@@ -1,4 +1,4 @@
-//! `quorate man`: the manual pages, one a verb.
+//! `quorate man`: generates one man page per subcommand.
 
 use std::fmt::Write as _;
 use std::io;
@@ -14,16 +14,16 @@ use super::output::{print_bytes_line, print_line};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Read the page of a verb:
+  Read the page of a subcommand:
     quorate man queue create | man -l -
-  Install all pages; `man quorate-publish` has one then:
+  Install all pages, so that `man quorate-publish` works:
     quorate man --dir ~/.local/share/man/man1
 ")]
 pub(super) struct Args {
-    /// The verb whose page is printed [default: the page of the command itself].
+    /// Subcommand whose page to print [default: the page of quorate itself].
     #[arg(conflicts_with = "dir")]
     subcommand: Vec<String>,
-    /// Write the pages of all verbs into this directory, which is made if need be.
+    /// Write all pages to this directory, creating it if needed.
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -33,8 +33,8 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     command.build();
     if let Some(dir) = &args.dir {
         let unwritable = |error| {
-            let what = format!("the pages cannot be written to {}: {error}", dir.display());
-            Failure::new(what, "give --dir a directory that you may write to")
+            let what = format!("failed to write the man pages to {}: {error}", dir.display());
+            Failure::new(what, "set --dir to a writable directory")
         };
         let written =
             std::fs::create_dir_all(dir).and_then(|()| write_all(&command, dir)).map_err(unwritable)?;
@@ -43,11 +43,13 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let mut of = &command;
     for word in &args.subcommand {
         of = of.find_subcommand(word).ok_or_else(|| {
-            let what = format!("there is no verb {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
-            Failure::usage(what, "`quorate help` lists the verbs")
+            let what =
+                format!("there is no subcommand {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
+            Failure::usage(what, "`quorate help` lists the subcommands")
         })?;
     }
-    let page = page(of).map_err(|error| Failure::new(format!("the page cannot be made: {error}"), ""))?;
+    let page =
+        page(of).map_err(|error| Failure::new(format!("failed to render the man page: {error}"), ""))?;
     print_bytes_line(page.trim_ascii_end())
 }
 

@@ -1,4 +1,4 @@
-//! `quorate namespace create|list|show|update|delete`.
+//! `quorate namespace create|list|show|update|delete`: manages namespaces and their quotas.
 
 use quorate_client::{Namespace, Quotas};
 use serde_json::{Value, json};
@@ -14,49 +14,49 @@ pub(super) enum Cmd {
     /// Create a namespace.
     #[command(after_help = "\
 Examples:
-  For a team, and a queue in it:
+  Create a namespace for a team, and a queue in it:
     quorate namespace create shop
     quorate queue create invoices --namespace shop
-  With bounds on what it may have:
+  Create a namespace with quotas:
     quorate namespace create trial --max-queues 10 --max-bytes 1GiB
 ")]
     Create(Put),
-    /// The namespaces in which you may do something, with what they have.
+    /// List the namespaces in which you have permissions, with their usage.
     #[command(after_help = "\
 Examples:
-  With what they have:
+  Show usage and quotas:
     quorate namespace list
-  For a program:
+  Print JSON:
     quorate namespace list -o json
 ")]
     List {
         #[command(flatten)]
         options: Options,
     },
-    /// One namespace: what it has and may have.
+    /// Show a namespace's usage and quotas.
     #[command(after_help = "\
 Examples:
-  What it has, and what it may have:
+  Show one namespace:
     quorate namespace show shop
-  The one that is there from the start:
+  Show the built-in default namespace:
     quorate namespace show default
 ")]
     Show(Named),
-    /// Change what a namespace may have; what is not named stays.
+    /// Change a namespace's quotas; omitted options keep their values.
     #[command(after_help = "\
 Examples:
-  More room:
+  Raise the storage quota:
     quorate namespace update shop --max-bytes 10GiB
-  No bound on its queues any more:
+  Remove the quota on queues:
     quorate namespace update shop --max-queues 0
 ")]
     Update(Put),
     /// Delete a namespace that has no queues and no keys.
     #[command(after_help = "\
 Examples:
-  When it is empty:
+  Delete an empty namespace:
     quorate namespace delete trial
-  Who is left:
+  List the remaining namespaces:
     quorate namespace list
 ")]
     Delete(Named),
@@ -74,22 +74,22 @@ pub(super) struct Named {
 pub(super) struct Put {
     /// The namespace.
     name: String,
-    /// Most queues; 0: no quota.
+    /// Maximum number of queues; 0: no quota.
     #[arg(long, value_name = "N")]
     max_queues: Option<u64>,
-    /// Most subscriptions of all its queues together; 0: no quota.
+    /// Maximum number of subscriptions across all queues; 0: no quota.
     #[arg(long, value_name = "N")]
     max_subscriptions: Option<u64>,
-    /// Most consumers; 0: no quota.
+    /// Maximum number of consumers; 0: no quota.
     #[arg(long, value_name = "N")]
     max_consumers: Option<u64>,
-    /// What it may store, the KV included; 0: no quota.
+    /// Maximum stored bytes, including the key-value store; 0: no quota.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<u64>,
-    /// Messages that may be published in a second; producers are slowed down to that. 0: no quota.
+    /// Publish rate limit in messages per second; producers are throttled to it. 0: no quota.
     #[arg(long, value_name = "N")]
     max_messages_per_second: Option<u64>,
-    /// Connections on which there may be producers and consumers; 0: no quota.
+    /// Maximum number of connections with producers or consumers; 0: no quota.
     #[arg(long, value_name = "N")]
     max_connections: Option<u64>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! What every verb that talks to a cluster understands.
+//! Connection, authentication and output options shared by all subcommands that connect to a cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,44 +17,44 @@ use super::wait_notice::WaitNotice;
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Connection and output")]
 pub(super) struct Options {
-    /// Any nodes of the cluster, with https:// where connections are encrypted; the client finds the leader.
-    /// Also the variable QUORATE_ENDPOINT [default: http://127.0.0.1:7400]
+    /// URLs of one or more nodes; use https:// for TLS. The client finds the leader. Environment variable:
+    /// QUORATE_ENDPOINT [default: http://127.0.0.1:7400]
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     endpoint: Vec<String>,
-    /// Trust servers whose certificate one of these signed, instead of those that the system trusts. Also the
-    /// variable QUORATE_CA_CERT.
+    /// CA certificates for verifying servers, instead of the system trust store. Environment variable:
+    /// QUORATE_CA_CERT.
     #[arg(long, value_name = "FILE")]
     ca_cert: Option<String>,
-    /// A certificate for servers that ask for one. Also the variable QUORATE_CLIENT_CERT.
+    /// Client certificate for mutual TLS. Environment variable: QUORATE_CLIENT_CERT.
     #[arg(long, value_name = "FILE")]
     client_cert: Option<String>,
-    /// Its key. Also the variable QUORATE_CLIENT_KEY.
+    /// Private key of the client certificate. Environment variable: QUORATE_CLIENT_KEY.
     #[arg(long, value_name = "FILE")]
     client_key: Option<String>,
-    /// Show who asks by the token in this file, which only its owner and their group may read. Also the
-    /// variable QUORATE_TOKEN_FILE.
+    /// Authenticate with the token in this file, which must be readable only by its owner and group.
+    /// Environment variable: QUORATE_TOKEN_FILE.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Show who asks by a password instead: the name of the user. The password is asked for.
+    /// Authenticate as this user with a password instead of a token. Prompts for the password.
     #[arg(long = "user", value_name = "NAME", conflicts_with = "token_file")]
     as_user: Option<String>,
-    /// The file whose first line is the password.
+    /// Read the password from the first line of this file.
     #[arg(long, value_name = "FILE", requires = "as_user")]
     password_file: Option<PathBuf>,
-    /// What is not said by options and variables is taken from this context, see `quorate context`. Also the
-    /// variable QUORATE_CONTEXT [default: the one in use]
+    /// Context that supplies the settings not given by options or environment variables; see `quorate
+    /// context`. Environment variable: QUORATE_CONTEXT [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// The namespace. Also the variable QUORATE_NAMESPACE [default: default]
+    /// Namespace to use. Environment variable: QUORATE_NAMESPACE [default: default]
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// How long a call may take, looking for the leader included; 1ms or more.
+    /// Timeout for each request, including the time to find the leader; at least 1ms.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
-    /// For people, or one JSON object a line.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     pub(super) output: Format,
-    /// Show all columns of a table on a terminal that has no room for them.
+    /// Show all table columns, even if the terminal is too narrow.
     #[arg(long)]
     pub(super) wide: bool,
 }
@@ -77,7 +77,7 @@ impl Options {
         let endpoint = endpoint.unwrap_or_else(|| "http://127.0.0.1:7400".into());
         let namespace = namespace.unwrap_or_else(|| "default".into());
         let mut builder = Client::builder().endpoints(endpoint.split(',')).namespace(namespace);
-        let action = "give --client-cert and --client-key, or neither";
+        let action = "specify both --client-cert and --client-key, or neither";
         let tls = Tls::of_files([ca_cert, client_cert, client_key]);
         if let Some(tls) = tls.map_err(|error| Failure { action: action.into(), ..error.into() })? {
             builder = builder.tls(tls);
@@ -123,9 +123,10 @@ impl Options {
     /// What to do about options that no client can be built of.
     fn corrected(&self) -> String {
         match self.timeout.is_zero() {
-            true => "give --timeout 1ms or more".into(),
+            true => "use --timeout 1ms or more".into(),
             false => {
-                "give --endpoint, or the variable QUORATE_ENDPOINT, as http://host:port, several with commas between".into()
+                "set --endpoint or QUORATE_ENDPOINT to http://host:port; separate multiple URLs with commas"
+                    .into()
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Tables for people, lines of JSON for programs.
+//! Writes tables, text and JSON lines, and masks terminal control characters in them.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
@@ -11,9 +11,9 @@ use super::table::Table;
 /// How a command answers on standard output.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// One JSON object a line, nothing else.
+    /// One JSON object per line.
     Json,
 }
 
@@ -102,7 +102,7 @@ pub(super) fn print_bytes_line(bytes: &[u8]) -> Result<(), Failure> {
 /// Standard output does not take what was written.
 pub(super) fn unwritable(error: &std::io::Error) -> Failure {
     Failure::new(
-        format!("standard output cannot be written: {error}"),
+        format!("failed to write to standard output: {error}"),
         "check the disk or the program reading it",
     )
 }

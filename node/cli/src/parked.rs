@@ -1,4 +1,4 @@
-//! `quorate parked list|redrive|discard|move`.
+//! `quorate parked list|redrive|discard|move`: manages parked (dead-lettered) messages.
 
 use std::path::PathBuf;
 
@@ -17,38 +17,39 @@ use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// The parked messages, with the reasons of their failures.
+    /// List parked messages and why they failed.
     List(List),
-    /// Make parked messages ready again in their places, as if they had never failed.
+    /// Requeue parked messages at their original positions, as if they had never failed.
     #[command(after_help = "\
 Examples:
-  How many it would be:
+  Count the messages without redriving them:
     quorate parked redrive orders --dry-run
-  Those of one key, then all of them, a hundred a second:
+  Redrive one key, then everything at 100 messages per second:
     quorate parked redrive orders --where key=anna
     quorate parked redrive orders --rate 100
 ")]
     Redrive(Unpark),
-    /// Let parked messages go.
+    /// Discard parked messages.
     #[command(after_help = "\
 Examples:
-  How many it would be:
+  Count the matching messages without discarding them:
     quorate parked discard orders --where position=1..9 --dry-run
-  Those with a header, of another subscription:
+  Discard messages with a given header from another subscription:
     quorate parked discard orders --sub billing --where header.tier=gold
 ")]
     Discard(Unpark),
-    /// Publish parked messages to another queue, and take them out of this one, in one step.
+    /// Atomically move parked messages to another queue.
     #[command(after_help = "\
 Examples:
-  One that failed for its body, with another one, to the end of its own queue:
+  Replace a message's body and move it to the end of its own queue:
     quorate parked move orders orders --where position=1 --body 'order 1a'
-  All of them, to a queue that people look through:
+  Move all parked messages to a dead-letter queue:
     quorate parked move orders dead
 
-A message arrives with its key, subject and headers. More headers tell where it
-was and why it failed, as with --forward. What it held up in its queue goes on:
-also what was parked with its key, which is not moved.
+A moved message keeps its key, subject and headers. Added headers record its
+origin and why it failed, as with --forward. Delivery resumes for the messages
+it was blocking, including those parked only because they share its key; these
+are not moved.
 ")]
     Move(Move),
 }
@@ -56,11 +57,11 @@ also what was parked with its key, which is not moved.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  What failed for good, and why:
+  List the parked messages and their failure reasons:
     quorate parked list orders
-  Only some of it:
+  Filter by key and subject:
     quorate parked list orders --where key=anna --where 'subject=orders.>'
-  As it grows:
+  Watch the list:
     quorate parked list orders --watch
 ")]
 pub(super) struct List {
@@ -71,7 +72,7 @@ pub(super) struct List {
     sub: String,
     #[command(flatten)]
     which: Which,
-    /// At most so many messages.
+    /// Maximum number of messages to list.
     #[arg(long, value_name = "N", default_value_t = 20)]
     count: u64,
     #[command(flatten)]
@@ -89,10 +90,11 @@ pub(super) struct Unpark {
     sub: String,
     #[command(flatten)]
     which: Which,
-    /// At most so many a second; the cluster carries on by itself [default: as fast as it goes].
+    /// Rate limit in messages per second; the cluster continues the job in the background [default: no
+    /// limit].
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
-    /// Only say how many it would be.
+    /// Only count the matching messages.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -103,7 +105,7 @@ pub(super) struct Unpark {
 pub(super) struct Move {
     /// The queue.
     queue: String,
-    /// The queue that gets them.
+    /// Target queue.
     #[arg(value_name = "TO")]
     target: String,
     /// The subscription in which they are parked.
@@ -111,13 +113,13 @@ pub(super) struct Move {
     sub: String,
     #[command(flatten)]
     which: Which,
-    /// This body instead of its own, for one message: with --where position=P.
+    /// Replace the message body. Requires selecting a single message with --where position=P.
     #[arg(long, value_name = "BODY", conflicts_with = "file")]
     body: Option<String>,
-    /// The same from a file; - means standard input.
+    /// Like --body, but read from a file; - reads standard input.
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
-    /// Only say how many it would be.
+    /// Only count the matching messages.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -127,8 +129,8 @@ pub(super) struct Move {
 /// Which of the parked messages.
 #[derive(clap::Args)]
 pub(super) struct Which {
-    /// Only those that match: key=K, subject=PATTERN, header.NAME=VALUE, position=P or position=P..Q; may be
-    /// repeated, then all have to match.
+    /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or position=P..Q. If
+    /// repeated, all conditions must match.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
     conditions: Vec<Condition>,
 }
@@ -143,7 +145,7 @@ enum Condition {
 
 fn condition(text: &str) -> Result<Condition, String> {
     let bad = || {
-        format!("{text:?} is none of key=K, subject=PATTERN, header.NAME=VALUE, position=P, position=P..Q")
+        format!("{text:?} is not one of key=K, subject=PATTERN, header.NAME=VALUE, position=P, position=P..Q")
     };
     let (field, value) = text.split_once('=').ok_or_else(bad)?;
     match (field, field.strip_prefix("header.")) {
@@ -200,11 +202,14 @@ async fn move_them(args: Move) -> Result<(), Failure> {
     };
     let is_corrected = args.body.is_some() || args.file.is_some();
     if is_corrected && one.is_none() {
-        return Err(Failure::usage("a body is for one message", "name it with --where position=P alone"));
+        return Err(Failure::usage(
+            "a replacement body applies to only one message",
+            "select it with --where position=P and no other condition",
+        ));
     }
     if !is_corrected && args.queue == args.target {
-        let action = "name another queue, give it another body, or use quorate parked redrive";
-        return Err(Failure::usage("the message would be published as it is", action));
+        let action = "specify another queue, supply a new body, or use `quorate parked redrive`";
+        return Err(Failure::usage("the message would be republished unchanged to the same queue", action));
     }
     if args.dry_run {
         let queues = client.queues();
@@ -221,10 +226,10 @@ async fn move_them(args: Move) -> Result<(), Failure> {
     let moved = many(moving.moved(), "message");
     match (done, one) {
         (Err(error), _) if moving.moved() == 0 => Err(error.into()),
-        (Err(error), _) => Err(Failure::from(error).about(&format!("{moved} moved, and the others not"))),
+        (Err(error), _) => Err(Failure::from(error).about(&format!("{moved} moved before the failure"))),
         (Ok(()), Some(position)) if moving.moved() == 0 => {
             let what = format!("the message at position {position} is not parked");
-            Err(Failure::new(what, format!("quorate parked list {} shows those that are", args.queue)))
+            Err(Failure::new(what, format!("see `quorate parked list {}`", args.queue)))
         }
         (Ok(()), _) => match args.options.output {
             Format::Json => print_json(&json!({ "messages": moving.moved() })),
@@ -263,8 +268,9 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
             print_json(&object)
         }
         Format::Table => {
-            let rest =
-                answer.job.map_or_else(String::new, |job| format!("; job {job} carries on with the rest"));
+            let rest = answer.job.map_or_else(String::new, |job| {
+                format!("; job {job} continues with the rest in the background")
+            });
             print_line(&format!("{} {past}{rest}", many(answer.messages, "message")))
         }
     }

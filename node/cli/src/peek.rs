@@ -1,4 +1,4 @@
-//! `quorate peek`.
+//! `quorate peek`: lists messages and their delivery state without leasing them.
 
 use quorate_client::{MessageFailure, MessageState, Peek, PeekedMessage, Queues, Selector};
 use quorate_terms::limits::PAGE_MAX;
@@ -18,11 +18,11 @@ const BODY_CHARS: usize = 60;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  The oldest messages that are not done:
+  Show the oldest unacknowledged messages:
     quorate peek orders
-  Five from a position on:
+  Show five messages, starting at a position:
     quorate peek orders --from 3 --count 5
-  What another subscription has failed at, with every failure:
+  Show another subscription's parked messages with their failure history:
     quorate peek orders --sub billing --state parked -o json
 ")]
 pub(super) struct Args {
@@ -31,13 +31,13 @@ pub(super) struct Args {
     /// The subscription.
     #[arg(long, value_name = "NAME", default_value = "default")]
     sub: String,
-    /// The first position to look at [default: the oldest].
+    /// Position to start at [default: the oldest message].
     #[arg(long, value_name = "POSITION", default_value_t = 0, hide_default_value = true)]
     from: u64,
-    /// At most so many messages.
+    /// Maximum number of messages to show.
     #[arg(long, value_name = "N", default_value_t = 20)]
     count: u64,
-    /// Only messages in this state [default: all that are not done].
+    /// Only messages in this state [default: every state except done].
     #[arg(long, value_enum)]
     state: Option<State>,
     #[command(flatten)]

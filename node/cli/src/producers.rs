@@ -1,4 +1,4 @@
-//! `quorate producers`: the producer sessions that are remembered.
+//! `quorate producers`: lists the producer sessions that the cluster tracks for deduplication.
 
 use quorate_client::ProducerSession;
 use serde_json::{Value, json};
@@ -14,9 +14,9 @@ use super::watch::Watch;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Who published lately, and how far it got:
+  List recent producers and their sequence numbers:
     quorate producers
-  For a program, every five seconds:
+  Print JSON every five seconds:
     quorate producers -o json --watch 5s
 ")]
 pub(super) struct Args {

@@ -1,4 +1,4 @@
-//! `quorate read`: a queue like a log, without leasing anything.
+//! `quorate read`: reads a queue's stored messages like a log, without leasing them.
 
 use std::ops::Range;
 
@@ -16,20 +16,22 @@ use super::units::{Last, start};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  All that is stored, whoever is done with it:
+  Read all stored messages, including retained acknowledged ones:
     quorate read orders
-  Ten from a position on:
+  Read ten messages, starting at a position:
     quorate read orders --from 3 --count 10
-  What comes from now on, bare, until Ctrl-C:
+  Print the bodies of new messages until Ctrl-C:
     quorate read orders --from latest --follow --body
-  What was published with a key in the last hour, for a program:
+  Read the last hour of one key, as JSON:
     quorate read orders --since 1h --key anna -o json
+
+Each line has three tab-separated columns: position, key (empty if the message
+has none) and body.
 ")]
 pub(super) struct Args {
     /// The queue.
     queue: String,
-    /// Where to begin: at the first message that is stored, after the last, at a position, at a time, or so
-    /// long ago.
+    /// Start at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
     #[arg(
         long,
         value_name = "earliest|latest|POSITION|TIME|1h",
@@ -40,16 +42,16 @@ pub(super) struct Args {
     from: Start,
     #[command(flatten)]
     excerpt: Excerpt,
-    /// Only messages with this id: one at a time has it, but what is done may be stored, too.
+    /// Only messages with this id. Several can match, because an id can be reused once its message is done.
     #[arg(long)]
     id: Option<String>,
-    /// Ends after so many messages [default: at the last].
+    /// Stop after this many messages [default: at the last message].
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Waits at the end for new messages.
+    /// Keep waiting for new messages at the end of the queue.
     #[arg(long, conflicts_with = "to")]
     follow: bool,
-    /// Bare bodies, a line each.
+    /// Print only the message bodies, one per line.
     #[arg(long)]
     body: bool,
     #[command(flatten)]
@@ -66,8 +68,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if let (Start::Position(first), Some(Last::Position(last))) = (start, args.excerpt.to)
         && first > last
     {
-        let what = format!("--to {last} is before --from {first}: nothing is between them");
-        return Err(Failure::usage(what, "name the lower position with --from"));
+        let what = format!("--to {last} is before --from {first}, so the range is empty");
+        return Err(Failure::usage(what, "pass the lower position to --from"));
     }
     // The node counts what it sends, and knows nothing of keys and ids.
     let picks = args.excerpt.key.is_some() || args.id.is_some();
@@ -105,7 +107,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 }
             }
             Some(Err(error)) if args.follow && error.retryable() => {
-                warn(&format!("{error}; still trying"));
+                warn(&format!("{error}; retrying"));
             }
             Some(Err(error)) => return Err(error.into()),
         }
@@ -115,8 +117,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 
 fn note(missing: &Range<u64>) {
     match missing.end - missing.start {
-        1 => eprintln!("note: position {} is not stored any more", missing.start),
-        _ => eprintln!("note: positions {} to {} are not stored any more", missing.start, missing.end - 1),
+        1 => eprintln!("note: position {} is no longer stored", missing.start),
+        _ => eprintln!("note: positions {} to {} are no longer stored", missing.start, missing.end - 1),
     }
 }
 

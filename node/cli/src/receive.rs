@@ -1,4 +1,4 @@
-//! `quorate receive`: writes messages out, then acknowledges them.
+//! `quorate receive`: prints messages, then acknowledges them.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -28,14 +28,17 @@ const LOOKS_IN_A_LEASE: u32 = 8;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  One message; it is done when it is printed:
+  Receive one message; it is acknowledged once it is printed:
     quorate receive orders --count 1
-  It could not be worked on: another attempt in ten seconds:
+  Report a failure, so that the message is redelivered in ten seconds:
     quorate receive orders --count 1 --retry 10s --reason 'no connection'
-  Whatever comes, bare, until Ctrl-C:
+  Print message bodies until Ctrl-C:
     quorate receive orders --follow --body
-  As a program reads it, from another subscription:
+  Receive from another subscription, as JSON:
     quorate receive orders --sub billing --wait 500ms -o json
+
+Each line has three tab-separated columns: position, key (empty if the message
+has none) and body. Use -o json to also get the id, headers and attempt number.
 ")]
 pub(super) struct Args {
     /// The queue.
@@ -43,50 +46,50 @@ pub(super) struct Args {
     /// The subscription.
     #[arg(long, value_name = "NAME", default_value = "default")]
     sub: String,
-    /// Ends after so many messages; exit 3 if they did not come in time [default: all that come].
+    /// Stop after this many messages; exits with 3 if they do not arrive in time [default: no limit].
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Never ends for want of a message.
+    /// Keep waiting when the queue is empty.
     #[arg(long, conflicts_with = "wait")]
     follow: bool,
-    /// Ends after so long without a message.
+    /// Stop after this long without a message.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     wait: Duration,
-    /// Most messages held without an acknowledgement, 1 to 65536.
+    /// Maximum number of unacknowledged messages (prefetch), 1 to 65536.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(CREDIT_MAX)))]
     credit: u32,
-    /// Takes no more messages while it holds so many bytes of them, at most 4GiB.
+    /// Stop receiving while the unacknowledged messages total this many bytes, at most 4GiB.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = size)]
     credit_bytes: u64,
-    /// Give the messages back at the end instead of acknowledging them.
+    /// Do not acknowledge; requeue the messages on exit.
     #[arg(long, group = "outcome")]
     no_ack: bool,
-    /// Report each message as failed instead of acknowledging it; it is handed out again after so long
+    /// Report each message as failed instead of acknowledging it; it is redelivered after this delay
     /// [default: the subscription's backoff].
     #[arg(long, value_name = "AFTER", num_args = 0..=1, default_missing_value = "0", value_parser = duration, group = "outcome")]
     retry: Option<Duration>,
-    /// Put each message off for so long instead of acknowledging it. That is no failure: no attempt is
-    /// counted.
+    /// Postpone each message by this long instead of acknowledging it. This does not count as a failed
+    /// attempt.
     #[arg(long, value_name = "DURATION", value_parser = duration, group = "outcome")]
     snooze: Option<Duration>,
-    /// Set each message aside instead of acknowledging it.
+    /// Park (dead-letter) each message instead of acknowledging it.
     #[arg(long, group = "outcome")]
     park: bool,
-    /// Answer each message that `quorate request` or a program waits for, as it is acknowledged. The answer
-    /// is JSON; what is none is sent as a text.
+    /// Send this reply to each request (see `quorate request`) while acknowledging it. Valid JSON is sent as
+    /// JSON, anything else as a JSON string.
     #[arg(long, value_name = "ANSWER", value_parser = json_or_text, group = "outcome")]
     reply: Option<Value>,
-    /// Why it failed or is set aside; kept with the messages.
+    /// Failure reason to record with retried or parked messages.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, conflicts_with_all = ["snooze", "reply"])]
     reason: String,
-    /// Bare bodies, a line each.
+    /// Print only the message bodies, one per line.
     #[arg(long)]
     body: bool,
     #[command(flatten)]
     options: Options,
 }
 
-/// What is no JSON is a text.
+/// Parses JSON, falling back to a string.
 fn json_or_text(text: &str) -> Result<Value, Infallible> {
     Ok(serde_json::from_str(text).unwrap_or_else(|_| text.into()))
 }
@@ -155,7 +158,7 @@ impl Run<'_> {
             match first {
                 Ok(delivery) => self.gather(delivery, &mut portion, &mut out),
                 Err(error) if self.args.follow && error.retryable() => {
-                    warn(&format!("{error}; still trying"));
+                    warn(&format!("{error}; retrying"));
                     continue;
                 }
                 Err(error) => return Err(Error::from(error).into()),
@@ -233,7 +236,10 @@ impl Run<'_> {
 
     fn complain(&mut self, failures: &[FailedSettle]) {
         for failure in failures {
-            eprintln!("error: message {} was written out, but: {}", failure.position, failure.error);
+            eprintln!(
+                "error: message {} was printed but could not be settled: {}",
+                failure.position, failure.error
+            );
         }
         self.bad_acks += failures.len() as u64;
     }
@@ -262,23 +268,26 @@ impl Run<'_> {
         if let Err(error) = self.consumer.detach().await
             && connected
         {
-            warn(&format!("the session could not be ended: {error}; its leases end by themselves"));
+            warn(&format!("failed to close the session: {error}; its leases will expire"));
         }
         let end = ended?;
         if self.bad_acks > 0 {
             return Err(Failure::new(
-                format!("{} of {} messages were written out and not settled", self.bad_acks, self.received),
+                format!("{} of {} messages were printed but not settled", self.bad_acks, self.received),
                 "expect these messages to be delivered again",
             ));
         }
         match (end, self.args.count) {
             (End::Waited, _) if !connected => Err(Failure {
                 code: 4,
-                ..Failure::new("the connection to the leader was lost and has not come back", "try again")
+                ..Failure::new("lost the connection to the leader and could not reconnect", "try again")
             }),
             (End::Waited, Some(count)) => Err(Failure::time(
-                format!("{} of {count} messages came before the wait was over", self.received),
-                format!("allow more time with --wait, or ask why: `quorate explain {}`", self.args.queue),
+                format!("timed out after receiving {} of {count} messages", self.received),
+                format!(
+                    "allow more time with --wait, or run `quorate explain {}` to see why",
+                    self.args.queue
+                ),
             )),
             _ => Ok(()),
         }

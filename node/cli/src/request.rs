@@ -1,4 +1,4 @@
-//! `quorate request`: a question, and its one answer.
+//! `quorate request`: publishes a request and waits for its reply.
 
 use quorate_client::Message;
 use serde_json::{Map, Value};
@@ -12,21 +12,21 @@ use super::publish::input::{Form, Input};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  A question, and somebody who answers it by hand:
+  Start a responder in the background, then send a request:
     quorate receive payments --count 1 --reply yes & \\
       quorate request payments 'is it paid?' --timeout 10s
-  Exit code 3 says that nobody answered in time:
+  Exit code 3 means that no reply arrived in time:
     quorate request payments 'anybody?' --timeout 1s || echo \"exit code $?\"
 ")]
 pub(super) struct Args {
     /// The queue.
     queue: String,
-    /// The question, at most 16 MiB [default: all of standard input].
+    /// Request body, at most 16 MiB [default: all of standard input].
     body: Option<String>,
-    /// Its key, at most 1 KiB.
+    /// Message key, at most 1 KiB.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// Its subject, such as orders.eu.created.
+    /// Message subject, such as orders.eu.created.
     #[arg(long, default_value = "", hide_default_value = true)]
     subject: String,
     #[command(flatten)]
@@ -43,7 +43,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let answer = asked.map_err(|error| match error.is_out_of_time() {
         true => Failure {
             action: format!(
-                "allow more time with --timeout, or ask why: `quorate explain {0}`; `quorate receive {0} --reply` answers",
+                "allow more time with --timeout, or run `quorate explain {0}` to see why; `quorate receive \
+                 {0} --reply` sends replies",
                 args.queue
             ),
             ..error.into()

@@ -1,4 +1,4 @@
-//! `quorate route`: publish a message to a subject.
+//! `quorate route`: publishes a message to every queue with a route that matches its subject.
 
 use std::time::Duration;
 
@@ -14,24 +14,24 @@ use super::units::duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whatever queues have a route for the subject get it:
+  Add a route to a queue, then publish to a matching subject:
     quorate queue update orders --route 'orders.>'
     quorate route orders.eu.created '{\"id\":7}'
-  With a key, and which queues got it, for a program:
+  Publish with a key, and print the receiving queues as JSON:
     quorate route orders.us.paid '{\"id\":8}' --key anna -o json
 ")]
 pub(super) struct Args {
-    /// The subject, such as orders.eu.created.
+    /// Message subject, such as orders.eu.created.
     subject: String,
-    /// The body, at most 16 MiB.
+    /// Message body, at most 16 MiB.
     body: String,
-    /// Its key.
+    /// Message key.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// Its id.
+    /// Deduplication id.
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
-    /// It is due so long after it was published [default: at once].
+    /// Delay delivery by this long after publishing [default: no delay].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
     #[command(flatten)]

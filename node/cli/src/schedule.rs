@@ -1,4 +1,4 @@
-//! `quorate schedule create|list|delete`: messages that are published again and again.
+//! `quorate schedule create|list|delete`: publishes recurring messages on a cron schedule.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,45 +21,46 @@ const BODY_CHARS: usize = 40;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Publish a message again and again: each time exactly once. Replaces the schedule of this name.
+    /// Create or replace a schedule, which publishes a message exactly once at each scheduled time.
     Create(Create),
-    /// The schedules, with the time for which each publishes next.
+    /// List the schedules and their next run times.
     List(List),
-    /// Delete a schedule. What it has published stays.
+    /// Delete a schedule. Messages that it already published are kept.
     Delete(Delete),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Every midnight, by the clocks of Tokyo:
+  Publish every midnight, Tokyo time:
     quorate schedule create nightly orders report --cron @daily --tz Asia/Tokyo
-  On workdays; what was missed while the cluster was down is left out:
+  Publish on weekdays, skipping runs missed while the cluster was down:
     quorate schedule create day orders go --cron '0 8 * * 1-5' --skip-missed
-  Every ten seconds:
+  Publish every ten seconds:
     quorate schedule create poll orders poll --cron '*/10 * * * * *'
 ")]
 pub(super) struct Create {
-    /// The schedule.
+    /// Name of the schedule.
     name: String,
-    /// The queue that it publishes to.
+    /// Queue to publish to.
     queue: String,
-    /// The message, at most 60 KiB.
+    /// Message body, at most 60 KiB.
     body: String,
-    /// Minute, hour, day of the month, month, day of the week; six fields begin with the second.
+    /// Cron expression: minute, hour, day of month, month, day of week, with an optional leading seconds
+    /// field.
     #[arg(long, value_name = "EXPRESSION")]
     cron: String,
-    /// By the clocks of this time zone, such as Europe/Berlin.
+    /// Time zone of the cron expression, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     tz: String,
-    /// Leave out a time that passed more than a minute ago because there was no leader or no room [default:
-    /// make up for all that passed, once].
+    /// Skip a run that is more than a minute late because there was no leader or no space [default: publish
+    /// one message for all missed runs].
     #[arg(long)]
     skip_missed: bool,
-    /// Key of the messages.
+    /// Message key.
     #[arg(long)]
     key: Option<String>,
-    /// A header; may be repeated.
+    /// Message header; may be repeated.
     #[arg(long, value_name = "K=V", value_parser = header)]
     header: Vec<(String, String)>,
     #[command(flatten)]
@@ -69,9 +70,9 @@ pub(super) struct Create {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  What comes when:
+  List the schedules:
     quorate schedule list
-  For a program:
+  Print JSON:
     quorate schedule list -o json
 ")]
 pub(super) struct List {
@@ -84,13 +85,13 @@ pub(super) struct List {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  No more reports:
+  Delete a schedule:
     quorate schedule delete nightly
-  One that is not there is no error:
+  Deleting a schedule that does not exist also succeeds:
     quorate schedule delete hourly -o json
 ")]
 pub(super) struct Delete {
-    /// The schedule.
+    /// Name of the schedule.
     name: String,
     #[command(flatten)]
     options: Options,

@@ -1,4 +1,4 @@
-//! Secrets: they are read from files, and shown once.
+//! Reads passwords and tokens from files or the terminal, and outputs new tokens.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ use super::output::{Format, print_json, print_line};
 /// Where a new token goes: into a file before anybody knows it, or to standard output once it holds.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct To {
-    /// Write the token to this new file, which only its owner may read, instead of showing it.
+    /// Write the token to this new file, readable only by its owner, instead of printing it.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
 }
@@ -38,7 +38,7 @@ impl To {
             let written =
                 file.and_then(|mut file| file.write_all(format!("{}\n", token.as_str()).as_bytes()));
             written.map_err(|e| {
-                Failure::new(format!("{} is not written: {e}", path.display()), "choose another --to")
+                Failure::new(format!("failed to write {}: {e}", path.display()), "choose another --to")
             })?;
         }
         let done = hand_in.await;
@@ -48,7 +48,7 @@ impl To {
             (Some(path), _) if is_lost => drop(std::fs::remove_file(path)),
             (None, _) if is_lost => {}
             (Some(path), Format::Json) => print_json(&json!({ "token_file": path }))?,
-            (Some(path), Format::Table) => print_line(&format!("the token is in {}", path.display()))?,
+            (Some(path), Format::Table) => print_line(&format!("wrote the token to {}", path.display()))?,
             (None, Format::Json) => print_json(&json!({ "token": token.as_str() }))?,
             (None, Format::Table) => print_line(token.as_str())?,
         }
@@ -59,7 +59,7 @@ impl To {
 /// The first line of a file that only its owner and their group may read.
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
     let text = quorate_tls::secret(path).map_err(|e| {
-        Failure::usage(e.to_string(), "name a file with a token or a password, which others may not read")
+        Failure::usage(e.to_string(), "specify a token or password file that other users cannot read")
     })?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
@@ -71,11 +71,14 @@ pub(super) fn password(file: Option<&Path>) -> Result<String, Failure> {
     }
     let input = std::io::stdin();
     let Ok(shown) = termios::tcgetattr(&input) else {
-        return Err(Failure::usage("the password cannot be asked for", "name its file with --password-file"));
+        return Err(Failure::usage(
+            "cannot prompt for a password: standard input is not a terminal",
+            "use --password-file",
+        ));
     };
     let mut hidden = shown.clone();
     hidden.local_modes.remove(termios::LocalModes::ECHO);
-    let failed = |e: std::io::Error| Failure::new(format!("the password cannot be read: {e}"), "");
+    let failed = |e: std::io::Error| Failure::new(format!("failed to read the password: {e}"), "");
     eprint!("password: ");
     termios::tcsetattr(&input, termios::OptionalActions::Flush, &hidden).map_err(|e| failed(e.into()))?;
     let mut line = String::new();

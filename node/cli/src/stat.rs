@@ -1,4 +1,4 @@
-//! `quorate stat`.
+//! `quorate stat`: prints the message counts of a subscription.
 
 use quorate_client::QueueStat;
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ use super::watch::Watched;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  How much there is to do:
+  Show the backlog of the default subscription:
     quorate stat orders
-  Follow it, with what is published a second:
+  Watch it, with the publish rate:
     quorate stat orders --watch
-  Another subscription, for a program:
+  Show another subscription, as JSON:
     quorate stat orders --sub billing -o json
 ")]
 pub(super) struct Args {

@@ -1,11 +1,11 @@
-//! SIGINT and SIGTERM, and the end of the terminal.
+//! Waits for a shutdown signal: SIGINT, SIGTERM and, optionally, SIGHUP.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Failure;
 
 pub(super) fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::new(format!("signals cannot be listened for: {error}"), ""))
+    signal(kind).map_err(|error| Failure::new(format!("failed to install a signal handler: {error}"), ""))
 }
 
 /// Waits for the request to stop.

@@ -1,4 +1,4 @@
-//! The data directory of a node that does not run.
+//! Opens the data directory of a stopped node for reading.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Names that nobody knows: which one may be meant.
+//! Adds "did you mean" suggestions to errors about unknown queues, subscriptions and members.
 
 use std::time::Duration;
 
@@ -26,13 +26,13 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
     if near.is_empty() {
         failure.action = match failure.action.as_str() {
             action if action.is_empty() || action.contains(&unknown.list) => {
-                format!("look at `{}`", unknown.list)
+                format!("see `{}`", unknown.list)
             }
-            action => format!("look at `{}`, or {action}", unknown.list),
+            action => format!("see `{}`, or {action}", unknown.list),
         };
     } else {
         let quoted: Vec<String> = near.iter().map(|name| format!("{name:?}")).collect();
-        failure.action = format!("correct the name; `{}` shows all", unknown.list);
+        failure.action = format!("correct the name; `{}` lists all names", unknown.list);
         failure.ask(&format!("did you mean {}?", quoted.join(" or ")));
         failure.meant = near;
     }

@@ -1,4 +1,4 @@
-//! Tables for people. They have no lines, so that they can be cut and grepped.
+//! Renders text tables. They have no borders, so they work with `cut` and `grep`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

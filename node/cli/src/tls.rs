@@ -1,4 +1,4 @@
-//! `quorate tls`: certificates for trying encrypted connections.
+//! `quorate tls`: a minimal certificate authority (CA) for trying out TLS.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -25,27 +25,27 @@ const BACKDATED: Duration = DAY;
 
 #[derive(Subcommand)]
 pub(super) enum Cmd {
-    /// Make an authority that signs the certificates of a cluster.
+    /// Create a certificate authority (CA) for a cluster.
     Init(InitArgs),
-    /// Make a certificate for a node, or for a program that connects to the cluster.
+    /// Issue a certificate for a node or a client.
     Issue(IssueArgs),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  An authority in the directory tls, and one for another cluster:
+  Create a CA in ./tls, and a second one for another cluster:
     quorate tls init
     quorate tls init --dir tls-of-shop --cluster shop
 ")]
 pub(super) struct InitArgs {
-    /// The name of the cluster. Nodes accept members of their own cluster only
+    /// Cluster name. Nodes accept only peers with the same cluster name
     #[arg(long, value_name = "NAME", default_value = "quorate")]
     cluster: String,
-    /// Where to write ca.crt and ca.key
+    /// Directory to write ca.crt and ca.key to
     #[arg(long, value_name = "DIR", default_value = "tls")]
     dir: PathBuf,
-    /// For so many days it is valid
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
@@ -53,29 +53,29 @@ pub(super) struct InitArgs {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  For a node that clients reach by two names, and for a program:
+  Issue certificates for a node with two addresses, and for a client:
     quorate tls init --dir tls-of-orders
     quorate tls issue n1 --dir tls-of-orders --host n1.example,10.0.0.1
     quorate tls issue billing --dir tls-of-orders --client
-  One certificate for several nodes, as the pods of a StatefulSet share it:
+  Issue one certificate for several nodes, such as a StatefulSet's pods:
     quorate tls issue shared --dir tls-of-orders --node n1,n2,n3
 ")]
 pub(super) struct IssueArgs {
-    /// The --name of the node, or a name for the program
+    /// The node's --name, or a name for the client
     name: String,
-    /// The nodes that use the certificate, if there are several or NAME is none of them
+    /// Names of the nodes that use the certificate, if there are several or they differ from NAME
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', conflicts_with = "client")]
     node: Vec<String>,
-    /// Names and addresses by which clients reach the node
+    /// Host names and IP addresses that clients use to reach the node
     #[arg(long, value_name = "HOST,…", value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
     host: Vec<String>,
-    /// For a program that connects, and no node
+    /// Issue a client certificate instead of a node certificate
     #[arg(long, conflicts_with = "host")]
     client: bool,
-    /// Where ca.crt and ca.key are, and the new files go
+    /// Directory that contains ca.crt and ca.key; the new files are written there too
     #[arg(long, value_name = "DIR", default_value = "tls")]
     dir: PathBuf,
-    /// For so many days it is valid
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
@@ -90,7 +90,9 @@ pub(super) fn run(subcommand: &Cmd) -> Result<(), Failure> {
 fn init(args: &InitArgs) -> Result<(), Failure> {
     make_authority(&args.dir, &args.cluster, args.days)?;
     let (dir, cluster) = (args.dir.display(), &args.cluster);
-    print_line(&format!("{dir}/ca.crt signs for the cluster {cluster}; keep {dir}/ca.key where no node is"))
+    print_line(&format!(
+        "created the CA {dir}/ca.crt for the cluster {cluster}; do not copy {dir}/ca.key to the nodes"
+    ))
 }
 
 fn issue(args: &IssueArgs) -> Result<(), Failure> {
@@ -100,11 +102,11 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let cluster = sign(&args.dir, (&args.name, named), hosts, args.days)?;
     let (dir, name) = (args.dir.display(), &args.name);
     let whose = match (args.client, named.len()) {
-        (true, _) => "for a program that connects to",
+        (true, _) => "for a client of",
         (false, 1) => "for a node of",
         (false, _) => "for nodes of",
     };
-    print_line(&format!("{dir}/{name}.crt and {dir}/{name}.key are {whose} the cluster {cluster}"))
+    print_line(&format!("created {dir}/{name}.crt and {dir}/{name}.key {whose} the cluster {cluster}"))
 }
 
 /// Makes the authority of a cluster in a directory.
@@ -129,7 +131,8 @@ pub(super) fn sign(
     let ca = dir.join(CA).with_extension("crt");
     let uris = names::in_file(&ca).map_err(|e| no_authority(&e.to_string()))?;
     let cluster = uris.iter().find_map(|uri| names::cluster(uri));
-    let cluster = cluster.ok_or_else(|| no_authority(&format!("{} names no cluster", ca.display())))?;
+    let cluster =
+        cluster.ok_or_else(|| no_authority(&format!("{} does not contain a cluster name", ca.display())))?;
     let pem = fs::read_to_string(ca.with_extension("key")).map_err(|e| no_authority(&e.to_string()))?;
     let ca_key = KeyPair::from_pem(&pem).map_err(unmade)?;
     let issuer = Issuer::new(authority(cluster, 1)?, ca_key);
@@ -183,8 +186,7 @@ fn last(params: &mut CertificateParams, days: u32) -> Result<(), Failure> {
         let (year, month, day) = (parts.next()??, parts.next()??, parts.next()??);
         Some(rcgen::date_time_ymd(year, u8::try_from(month).ok()?, u8::try_from(day).ok()?))
     };
-    let wrong =
-        || Failure::new("the system's clock shows no date that a certificate can have", "set the clock");
+    let wrong = || Failure::new("the system clock's date is not valid for a certificate", "set the clock");
     params.not_before = date(now - BACKDATED).ok_or_else(wrong)?;
     params.not_after = date(now + DAY * days).ok_or_else(wrong)?;
     Ok(())
@@ -206,24 +208,29 @@ fn check_name(name: &str) -> Result<(), Failure> {
     if quorate_terms::names::is_name(name) && name.len() <= 64 {
         return Ok(());
     }
-    Err(Failure::usage(format!("{name:?} is no name for a certificate"), "use 1 to 64 of a-z A-Z 0-9 . _ -"))
+    Err(Failure::usage(
+        format!("{name:?} is not a valid certificate name"),
+        "use 1 to 64 characters from a-z A-Z 0-9 . _ -",
+    ))
 }
 
 fn no_authority(why: &str) -> Failure {
     Failure::new(
-        format!("there is no authority to sign with: {why}"),
-        "make one with `quorate tls init`, or name its directory with --dir",
+        format!("failed to load the certificate authority: {why}"),
+        "create one with `quorate tls init`, or specify its directory with --dir",
     )
 }
 
 fn unwritable(path: &Path, e: &io::Error) -> Failure {
     let action = match e.kind() {
-        io::ErrorKind::AlreadyExists => "it stays as it is: remove it first, or choose another --dir",
+        io::ErrorKind::AlreadyExists => {
+            "existing files are not overwritten: remove the file first, or choose another --dir"
+        }
         _ => "choose another --dir",
     };
-    Failure::new(format!("{} is not written: {e}", path.display()), action)
+    Failure::new(format!("failed to write {}: {e}", path.display()), action)
 }
 
 fn unmade(e: rcgen::Error) -> Failure {
-    Failure::new(format!("the certificate cannot be made: {e}"), "")
+    Failure::new(format!("failed to create the certificate: {e}"), "")
 }

@@ -1,4 +1,4 @@
-//! `quorate token create|revoke`: how programs show who they are.
+//! `quorate token create|revoke`: manages authentication tokens.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use super::user::done;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Make a token, which is shown once.
+    /// Create a token. It is shown only once.
     Create(Create),
-    /// Revoke a token; what was opened with it ends within 2 s.
+    /// Revoke a token. Streams opened with it are closed within 2 seconds.
     Revoke(Revoke),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Into a file that only its owner may read:
+  Write a new token to a file that only its owner can read:
     quorate token create shop server-7 --ttl 90d \\
       --to shop.token --token-file ada.token
-  What a program does with it:
+  Authenticate with the token:
     quorate whoami --token-file shop.token
 ")]
 pub(super) struct Create {
@@ -30,7 +30,7 @@ pub(super) struct Create {
     user: String,
     /// Name of the token.
     name: String,
-    /// How long it holds [default: until it is revoked].
+    /// Lifetime of the token [default: until it is revoked].
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -42,9 +42,9 @@ pub(super) struct Create {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  That of a machine that is gone:
+  Revoke the token of a retired machine:
     quorate token revoke shop server-7 --token-file ada.token
-  Which ones there are:
+  List the users and their tokens:
     quorate user list --token-file ada.token
 ")]
 pub(super) struct Revoke {
@@ -66,7 +66,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Revoke(args) => {
             args.options.client()?.users().revoke_token(&args.user, &args.name).await?;
-            done(&args.user, &format!("has no token {} any more", args.name), args.options.output)
+            done(&args.user, &format!("no longer has the token {}", args.name), args.options.output)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate trace`: what became of a message.
+//! `quorate trace`: prints the recorded history of a message.
 
 use quorate_client::MessageEvent;
 use serde_json::json;
@@ -12,9 +12,9 @@ use super::units::rfc3339;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Keep 64 MiB of what becomes of the messages of a queue:
+  Enable tracing on a queue, with 64 MiB of history:
     quorate queue create orders --trace 64MiB
-  Who published message 17, who had it, and how it was settled:
+  Show the publish, deliveries and outcome of message 17:
     quorate trace orders 17
 ")]
 pub(super) struct Args {
@@ -46,7 +46,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         });
     }
     if events.is_empty() {
-        return print_line("nothing is on record of it any more");
+        return print_line("no trace events are stored for this message");
     }
     let mut out = table(&["AT", "EVENT", "SUBSCRIPTION", "ATTEMPT", "TOKEN", "NAME", "USER", "REASON"]);
     let or_none = |number: u64| if number == 0 { String::new() } else { number.to_string() };

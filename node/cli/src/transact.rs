@@ -1,4 +1,4 @@
-//! `quorate transact`: settle, publish and write state in one step, all or nothing.
+//! `quorate transact`: acknowledges, publishes and writes keys in one atomic transaction.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,30 +15,31 @@ use super::units::duration;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  A step of a workflow: this message is done, what came of it, the next:
+  Acknowledge a message, record the result and publish the next step:
     quorate transact --ack orders/audit:1:1 --put order/1=paid \\
       --publish shipping='order 1'
-  Only if nobody wrote the key before:
+  Write a key only if it does not exist:
     quorate transact --put order/9=received --require-version order/9=0
-  Only if nobody published since position 8, and there is room:
+  Publish only if the last position is 8 and the backlog is below 1000:
     quorate transact --publish orders=hello --require-tail orders=8 \\
       --require-below orders=1000
 ")]
 pub(super) struct Args {
-    /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, as `receive --no-ack -o json` shows them.
+    /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN. `receive --no-ack -o json` prints the
+    /// position and token.
     #[arg(long, value_name = "LEASE")]
     ack: Vec<Lease>,
-    /// Cancel a message that is not due yet: QUEUE=ID.
+    /// Cancel a delayed message that is not due yet: QUEUE=ID.
     #[arg(long, value_name = "QUEUE=ID", value_parser = pair::<String>)]
     cancel: Vec<(String, String)>,
-    /// Take a parked message out of its subscription, so that what it held up goes on:
+    /// Remove a parked message from its subscription, unblocking the messages behind it:
     /// QUEUE[/SUBSCRIPTION]=POSITION.
     #[arg(long, value_name = "QUEUE=POSITION", value_parser = pair::<u64>)]
     take_parked: Vec<(String, u64)>,
     /// Publish a message: QUEUE=BODY.
     #[arg(long, value_name = "QUEUE=BODY", value_parser = pair::<String>)]
     publish: Vec<(String, String)>,
-    /// What is published is due so long after [default: at once].
+    /// Delay delivery of the published messages by this long [default: no delay].
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "publish")]
     delay: Option<Duration>,
     /// Write a key: KEY=VALUE.
@@ -47,13 +48,14 @@ pub(super) struct Args {
     /// Delete a key.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
-    /// Only if a key has this version; 0: it is absent.
+    /// Commit only if the key has this version; 0: only if it does not exist.
     #[arg(long, value_name = "KEY=VERSION", value_parser = pair::<u64>)]
     require_version: Vec<(String, u64)>,
-    /// Only if the last message that was published to a queue has this position; 0: none ever was.
+    /// Commit only if the last message published to the queue has this position; 0: only if none was ever
+    /// published.
     #[arg(long, value_name = "QUEUE=POSITION", value_parser = pair::<u64>)]
     require_tail: Vec<(String, u64)>,
-    /// Only if a subscription has fewer messages: QUEUE[/SUBSCRIPTION]=LENGTH.
+    /// Commit only if the subscription has fewer messages than this: QUEUE[/SUBSCRIPTION]=LENGTH.
     #[arg(long, value_name = "QUEUE=LENGTH", value_parser = pair::<u64>)]
     require_below: Vec<(String, u64)>,
     #[command(flatten)]
@@ -73,7 +75,7 @@ impl FromStr for Lease {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "write QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, such as orders:7:12".to_owned();
+        let wrong = || "expected QUEUE[/SUBSCRIPTION]:POSITION:TOKEN, such as orders:7:12".to_owned();
         let mut parts = text.rsplitn(3, ':');
         let mut number = || parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong);
         let (token, position) = (number()?, number()?);
@@ -90,8 +92,8 @@ fn place(text: &str) -> (String, String) {
 
 /// A name and what it is given.
 fn pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
-    let split = text.split_once('=').ok_or_else(|| format!("{text:?} has no =; write NAME=VALUE"))?;
-    let value = split.1.parse().map_err(|_| format!("{:?} is no number", split.1))?;
+    let split = text.split_once('=').ok_or_else(|| format!("{text:?} has no =; expected NAME=VALUE"))?;
+    let value = split.1.parse().map_err(|_| format!("{:?} is not a number", split.1))?;
     Ok((split.0.to_owned(), value))
 }
 
@@ -99,8 +101,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let taken = args.ack.len() + args.cancel.len() + args.take_parked.len();
     if taken + args.publish.len() + args.put.len() + args.delete.len() == 0 {
         let action =
-            "give --ack, --cancel, --take-parked, --publish, --put or --delete, as often as you like";
-        return Err(Failure::usage("the transaction would do nothing", action));
+            "specify --ack, --cancel, --take-parked, --publish, --put or --delete; each may be repeated";
+        return Err(Failure::usage("the transaction has no operations", action));
     }
     let client = args.options.client()?;
     let mut transaction = client.transaction();

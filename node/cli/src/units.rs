@@ -1,4 +1,4 @@
-//! Durations, sizes and times as people write them.
+//! Parses and formats durations, sizes and times.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -22,7 +22,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 /// Reads a duration after which something is over.
 pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("nothing lives for so short a time; leave it out for the default".into()),
+        Duration::ZERO => Err("the duration must be greater than 0; omit it to use the default".into()),
         duration => Ok(duration),
     }
 }
@@ -30,7 +30,7 @@ pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
 /// Reads `FIRST..LAST`, two durations.
 pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
     let (first, last) =
-        text.split_once("..").ok_or_else(|| format!("{text:?} is no range of durations; write 1s..60s"))?;
+        text.split_once("..").ok_or_else(|| format!("{text:?} is not a duration range; write 1s..60s"))?;
     let (first, last) = (duration(first)?, duration(last)?);
     if first > last {
         return Err(format!("the first duration of {text:?} must not be longer than the second"));
@@ -41,12 +41,13 @@ pub(super) fn duration_range(text: &str) -> Result<(Duration, Duration), String>
 /// Reads a time such as `2026-12-24T18:00:00Z` or `2026-12-24T19:00:00+01:00`.
 pub(super) fn time(text: &str) -> Result<SystemTime, String> {
     let read = |text: &str| humantime::parse_rfc3339(text).ok();
-    let bad = || format!("{text:?} is no time; write 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00");
+    let bad =
+        || format!("{text:?} is not a valid time; write 2026-12-24T18:00:00Z or 2026-12-24T19:00:00+01:00");
     if let Some(time) = read(text) {
         return Ok(time);
     }
     if read(&format!("{text}Z")).is_some() {
-        return Err(format!("{text:?} says no time zone; write {text}Z, or {text}+01:00"));
+        return Err(format!("{text:?} has no time zone; write {text}Z, or {text}+01:00"));
     }
     let (local, offset) =
         text.len().checked_sub(6).and_then(|at| text.split_at_checked(at)).ok_or_else(bad)?;
@@ -66,7 +67,7 @@ pub(super) fn time(text: &str) -> Result<SystemTime, String> {
 pub(super) fn past(text: &str) -> Result<SystemTime, String> {
     match duration(text) {
         Ok(ago) => Ok(now().checked_sub(ago).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH))),
-        Err(_) => time(text).map_err(|problem| format!("{problem}, or how long ago it was, such as 1h")),
+        Err(_) => time(text).map_err(|problem| format!("{problem}, or a duration ago, such as 1h")),
     }
 }
 
@@ -84,7 +85,10 @@ pub(super) fn last(text: &str) -> Result<Last, String> {
     match text.parse() {
         Ok(position) => Ok(Last::Position(position)),
         Err(_) => past(text).map(Last::Time).map_err(|_| {
-            format!("{text:?} is none of a position, a time such as 2026-12-24T18:00:00Z, how long ago, such as 1h")
+            format!(
+                "{text:?} is not a position, a time such as 2026-12-24T18:00:00Z, or a duration ago \
+                 such as 1h"
+            )
         }),
     }
 }
@@ -95,11 +99,12 @@ pub(super) fn start(text: &str) -> Result<Start, String> {
         "earliest" => Ok(Start::Earliest),
         "latest" => Ok(Start::Latest),
         number if number.bytes().all(|byte| byte.is_ascii_digit()) && !number.is_empty() => {
-            number.parse().map(Start::Position).map_err(|e| format!("{text:?} is no position: {e}"))
+            number.parse().map(Start::Position).map_err(|e| format!("{text:?} is not a valid position: {e}"))
         }
         other => past(other).map(Start::Time).map_err(|_| {
             format!(
-                "{text:?} is none of earliest, latest, a position, a time such as 2026-12-24T18:00:00Z, how long ago, such as 1h"
+                "{text:?} is not earliest, latest, a position, a time such as 2026-12-24T18:00:00Z, or a \
+                 duration ago such as 1h"
             )
         }),
     }
@@ -107,7 +112,7 @@ pub(super) fn start(text: &str) -> Result<Start, String> {
 
 /// Reads `100`, `64KiB`, `10GiB`, also `1kB` and `1MB` in powers of ten; in bytes.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    let bad = || format!("{text:?} is no size; write 100, 64KiB, 10GiB");
+    let bad = || format!("{text:?} is not a valid size; write 100, 64KiB, 10GiB");
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let number: u64 = number.parse().map_err(|_| bad())?;
@@ -123,7 +128,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
         "tb" => 1_000_000_000_000,
         _ => return Err(bad()),
     };
-    number.checked_mul(factor).ok_or_else(|| format!("{text:?} is more bytes than can be counted"))
+    number.checked_mul(factor).ok_or_else(|| format!("{text:?} is too large"))
 }
 
 /// Reads bytes a second of work in the background; 0 means no limit.

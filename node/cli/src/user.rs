@@ -1,4 +1,4 @@
-//! `quorate user create|list|password|delete`: who there is.
+//! `quorate user create|list|password|delete`: manages users.
 
 use std::path::PathBuf;
 
@@ -15,34 +15,34 @@ use super::units::rfc3339;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Create a user. The first one is an administrator; from then on everybody says who asks.
+    /// Create a user. The first user must be an administrator, and creating it enables authentication.
     Create(Create),
-    /// All users, with their tokens and what they may do.
+    /// List all users with their tokens and permissions.
     List(List),
-    /// Replace the password of a user, or remove it.
+    /// Set or remove a user's password.
     Password(Password),
-    /// Delete a user; its streams end within 2 s.
+    /// Delete a user. Its open streams are closed within 2 seconds.
     Delete(Delete),
 }
 
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  The first one, with a token that is written to a file:
+  Create the first user, and write its token to a file:
     quorate user create ada --admin --token laptop --to ada.token
-  One for a program, which may do nothing yet:
+  Create a user for an application, with no permissions yet:
     quorate user create shop --token-file ada.token
 ")]
 pub(super) struct Create {
     /// Name of the user.
     name: String,
-    /// It may do everything.
+    /// Grant all permissions.
     #[arg(long)]
     admin: bool,
-    /// Make a first token of this name, too.
+    /// Also create a token with this name.
     #[arg(long, value_name = "NAME")]
     token: Option<String>,
-    /// The file's first line is its password, 8 to 256 bytes [default: none].
+    /// Read the password, 8 to 256 bytes, from the first line of this file [default: no password].
     #[arg(long, value_name = "FILE")]
     new_password: Option<PathBuf>,
     #[command(flatten)]
@@ -54,9 +54,9 @@ pub(super) struct Create {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Who may do what:
+  List the users and their permissions:
     quorate user list --token-file ada.token
-  For a program:
+  Print JSON:
     quorate user list --token-file ada.token -o json
 ")]
 pub(super) struct List {
@@ -67,15 +67,16 @@ pub(super) struct List {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  From the first line of a file:
+  Set the password from the first line of a file:
     quorate user password shop --new-password pw --token-file ada.token
-  None any more:
+  Remove the password:
     quorate user password shop --token-file ada.token
 ")]
 pub(super) struct Password {
     /// Name of the user.
     name: String,
-    /// The file's first line is the new one, 8 to 256 bytes [default: there is none any more].
+    /// Read the new password, 8 to 256 bytes, from the first line of this file [default: remove the
+    /// password].
     #[arg(long, value_name = "FILE")]
     new_password: Option<PathBuf>,
     #[command(flatten)]
@@ -85,9 +86,9 @@ pub(super) struct Password {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  With all of its tokens:
+  Delete a user and all its tokens:
     quorate user delete shop --token-file ada.token
-  Who is left:
+  List the remaining users:
     quorate user list --token-file ada.token
 ")]
 pub(super) struct Delete {
@@ -110,7 +111,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Delete(args) => {
             args.options.client()?.users().delete(&args.name).await?;
-            done(&args.name, "is deleted", args.options.output)
+            done(&args.name, "was deleted", args.options.output)
         }
     }
 }
@@ -121,7 +122,7 @@ async fn create(args: Create) -> Result<(), Failure> {
     let (users, format) = (args.options.client()?.users(), args.options.output);
     let Some(name) = args.token else {
         users.create(&args.name, NewUser { password, token: None, grants }).await?;
-        return done(&args.name, "is created", format);
+        return done(&args.name, "was created", format);
     };
     let token = users.new_token(&args.name);
     let user = NewUser { password, token: Some((name, token.clone())), grants };

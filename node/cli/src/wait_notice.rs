@@ -1,4 +1,5 @@
-//! Tells whoever waits that nobody answers: a client looks for a leader for as long as its timeout allows.
+//! Warns once when no node accepts connections, since the client otherwise retries silently until its
+//! timeout.
 
 use std::io;
 use std::sync::Arc;
@@ -41,8 +42,8 @@ impl Connector for WaitNotice {
                 && !is_known.swap(true, Ordering::Relaxed)
                 && let Some(why) = why
             {
-                let advice = "Does a cluster run there? `quorate dev` starts one";
-                warn(&format!("cannot connect to {to}: {why}; trying for {timeout} (--timeout). {advice}"));
+                let advice = "Is a cluster running there? `quorate dev` starts one";
+                warn(&format!("cannot connect to {to}: {why}; retrying for {timeout} (--timeout). {advice}"));
             }
             connected
         })

@@ -1,4 +1,4 @@
-//! `--watch`: the same look again and again.
+//! `--watch`: repeats a query at an interval and refreshes its output.
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -26,7 +26,7 @@ const ROWS: usize = 24;
 /// The flag.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(super) struct Watch {
-    /// Show it again and again, 100ms to 1h apart, until Ctrl-C [default: 1s].
+    /// Refresh at this interval, 100ms to 1h, until Ctrl-C [default: 1s].
     #[arg(
         long,
         value_name = "INTERVAL",
@@ -40,7 +40,7 @@ pub(super) struct Watch {
 
 fn interval(text: &str) -> Result<Duration, String> {
     let interval = duration(text)
-        .map_err(|problem| format!("{problem} (names go before --watch, or write --watch=1s)"))?;
+        .map_err(|problem| format!("{problem} (put names before --watch, or write --watch=1s)"))?;
     if (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval) {
         Ok(interval)
     } else {

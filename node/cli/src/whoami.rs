@@ -1,4 +1,4 @@
-//! `quorate whoami`, `quorate can`: what the cluster makes of a user.
+//! `quorate whoami` and `quorate can`: show the authenticated user and check permissions.
 
 use quorate_client::{Permission, Proof};
 use serde_json::json;
@@ -12,9 +12,9 @@ use super::user;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whose token this is:
+  Show which user a token belongs to:
     quorate whoami --token-file shop.token
-  For a program:
+  Print JSON:
     quorate whoami --token-file shop.token -o json
 ")]
 pub(super) struct Args {
@@ -25,17 +25,17 @@ pub(super) struct Args {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Yes or no, and exit code 0 or 1:
+  Check a permission; the exit code is 0 if it is granted, 1 if not:
     quorate can shop publish orders --token-file ada.token
-  The same of a key of the KV:
+  Check a permission on a key in the key-value store:
     quorate can shop peek order/7 --key --token-file ada.token
 ")]
 pub(super) struct Can {
     /// Name of the user.
     user: String,
-    /// publish, consume, peek, redrive, manage or admin.
+    /// Permission to check: publish, consume, peek, redrive, manage or admin.
     permission: Permission,
-    /// Name of the queue.
+    /// Name of the queue, or the subject or key.
     name: String,
     #[command(flatten)]
     of: Of,
@@ -54,14 +54,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         (Some((me, by)), Format::Table) => {
             let by = match by {
                 Proof::Token(name) => format!("the token {name}"),
-                Proof::Certificate => "its certificate".into(),
-                _ => "the password".into(),
+                Proof::Certificate => "a client certificate".into(),
+                _ => "a password".into(),
             };
-            print_line(&format!("{}, by {by}", me.name))?;
+            print_line(&format!("{}, authenticated with {by}", me.name))?;
             me.grants.iter().try_for_each(|grant| print_line(&format!("  {}", grant::shown(grant))))
         }
         (None, Format::Json) => print_json(&json!({ "name": null })),
-        (None, Format::Table) => print_line("there are no users: everybody may do everything"),
+        (None, Format::Table) => print_line("authentication is disabled because the cluster has no users"),
     }
 }
 
@@ -76,8 +76,8 @@ pub(super) async fn can(args: Can) -> Result<(), Failure> {
     match can {
         true => Ok(()),
         false => {
-            let what = format!("{user} may not {permission} {name}");
-            Err(Failure::new(what, "`quorate grant add` gives a permission"))
+            let what = format!("{user} does not have the {permission} permission on {name}");
+            Err(Failure::new(what, "grant it with `quorate grant add`"))
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Backups in S3, or in a store that speaks its protocol. The variables `AWS_…` say where it is and who asks.
+//! Reads and writes backups in S3 or an S3-compatible store. The `AWS_…` environment variables supply the
+//! endpoint and credentials.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Backups in files.
+//! Reads and writes backups as local files. A new file gets its final name only when it is complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(super) struct NewFile {
 impl NewFile {
     pub(super) async fn begin(path: &Path) -> io::Result<Self> {
         if fs::symlink_metadata(path).await.is_ok_and(|there| !there.is_file()) {
-            return Err(io::Error::other("it is there, and is no plain file"));
+            return Err(io::Error::other("the path exists and is not a regular file"));
         }
         let name = format!("{}.", path.file_name().unwrap_or_default().display());
         let made = tempfile::Builder::new().prefix(&name).suffix(PARTIAL).tempfile_in(above(path))?;

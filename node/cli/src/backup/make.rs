@@ -1,4 +1,4 @@
-//! `quorate cluster backup`.
+//! `quorate cluster backup`: streams a backup from the leader to a file, S3 or standard output.
 
 use std::io::IsTerminal as _;
 
@@ -15,18 +15,18 @@ use crate::units::rate;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Into a file, which is checked on its way:
+  Back up to a file; the data is verified as it is written:
     quorate cluster backup monday.backup
-  Through another program, as fast as the leader can:
+  Pipe the backup to another program, with no rate limit:
     quorate cluster backup - --rate 0 | gzip > monday.backup.gz
 
-A backup has all messages, and the hashes of passwords and tokens. It is not
-encrypted.
+A backup contains all messages and the hashes of passwords and tokens. It is
+not encrypted.
 ")]
 pub(crate) struct Args {
-    /// A file, s3://BUCKET/KEY, or - for standard output.
+    /// Destination: a file, s3://BUCKET/KEY, or - for standard output.
     path: Place,
-    /// Most bytes a second, 64KiB or more; 0: no limit.
+    /// Rate limit in bytes per second, at least 64KiB; 0: no limit.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = rate)]
     rate: u64,
     #[command(flatten)]
@@ -35,7 +35,10 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failure> {
     if path == Place::Pipe && std::io::stdout().is_terminal() {
-        return Err(Failure::usage("a backup is not written to a terminal", "name a file, or use a pipe"));
+        return Err(Failure::usage(
+            "refusing to write a backup to a terminal",
+            "specify a file, or use a pipe",
+        ));
     }
     let backup = options.client()?.cluster().backup(Some(rate)).await?;
     let bytes = stream::try_unfold(backup, |mut backup| async {
@@ -44,7 +47,7 @@ pub(crate) async fn run(Args { path, rate, options }: Args) -> Result<(), Failur
     let mut stop = Stop::listen()?;
     let summary = tokio::select! {
         biased;
-        () = stop.asked() => return Err(Failure::new("the backup was interrupted", "back up again")),
+        () = stop.asked() => return Err(Failure::new("the backup was interrupted", "run the backup again")),
         summary = path.write(bytes.boxed()) => summary?,
     };
     let line = report::line(&summary, options.output);

@@ -1,4 +1,4 @@
-//! Backups: making one, checking it, and making a cluster of it.
+//! Creates, verifies and restores backups.
 
 mod bucket;
 mod file;
@@ -14,7 +14,7 @@ use crate::Failure;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Read a whole backup, check it, and say what it is of.
+    /// Read a whole backup, verify it, and print its cluster, log index and time.
     Verify(verify::Args),
 }
 

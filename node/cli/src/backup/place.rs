@@ -1,4 +1,4 @@
-//! Where a backup is: in a file, in S3, or in a pipe.
+//! Backup locations: a local file, an S3 object, or standard input or output.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -69,7 +69,7 @@ impl Place {
                 Self::S3 { bucket, key } => Object::at(&bucket, &key)?.read().await?.boxed(),
             })
         };
-        stream::once(opened).try_flatten().map_err(move |e| format!("{name} cannot be read: {e}")).boxed()
+        stream::once(opened).try_flatten().map_err(move |e| format!("failed to read {name}: {e}")).boxed()
     }
 
     /// Puts a backup here and checks it on its way. It replaces what was here only when it is found whole.
@@ -77,9 +77,10 @@ impl Place {
         &self,
         mut backup: BoxStream<'_, Result<Bytes, Failure>>,
     ) -> Result<Summary, Failure> {
-        let unwritable = |e| self.failed("written", &e);
-        let bad =
-            |e: quorate_storage::Error| Failure::new(e.to_string(), "back up again while another node leads");
+        let unwritable = |e| self.failed("write", &e);
+        let bad = |e: quorate_storage::Error| {
+            Failure::new(e.to_string(), "transfer leadership to another node and run the backup again")
+        };
         let (mut reader, first) = (Reader::default(), backup.try_next().await?.unwrap_or_default());
         reader.push(&first).map_err(bad)?;
         let bytes = reader.head().map_or(0, |head| head.state_bytes);
@@ -118,7 +119,7 @@ impl Place {
             Self::File(dir) => file::names(dir).await,
             Self::S3 { bucket, key } => async { Object::at(bucket, key)?.names().await }.await,
         };
-        listed.map_err(|e| self.failed("listed", &e))
+        listed.map_err(|e| self.failed("list", &e))
     }
 
     async fn delete(&self) -> Result<(), Failure> {
@@ -127,13 +128,13 @@ impl Place {
             Self::File(path) => tokio::fs::remove_file(path).await,
             Self::S3 { bucket, key } => async { Object::at(bucket, key)?.delete().await }.await,
         };
-        deleted.map_err(|e| self.failed("deleted", &e))
+        deleted.map_err(|e| self.failed("delete", &e))
     }
 
     /// What to do if it cannot be reached.
     pub(super) fn advice(&self) -> &'static str {
         match self {
-            Self::Pipe => "check the program at its other end",
+            Self::Pipe => "check the program at the other end of the pipe",
             Self::File(_) => "check the path, its permissions and its disk",
             Self::S3 { .. } => {
                 "check the bucket, the key, and the variables AWS_ENDPOINT, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
@@ -142,7 +143,7 @@ impl Place {
     }
 
     fn failed(&self, what: &str, error: &io::Error) -> Failure {
-        Failure::new(format!("{self} cannot be {what}: {error}"), self.advice())
+        Failure::new(format!("failed to {what} {self}: {error}"), self.advice())
     }
 }
 
@@ -175,7 +176,7 @@ impl Sink {
             Place::Pipe => Self::Pipe(tokio::io::stdout()),
             Place::File(path) => Self::File(NewFile::begin(path).await?),
             Place::S3 { key, .. } if key.is_empty() || key.ends_with('/') => {
-                return Err(io::Error::other("it names a folder, and no object in it"));
+                return Err(io::Error::other("the key names a folder, not an object"));
             }
             Place::S3 { bucket, key } => Self::S3(Object::at(bucket, key)?.write(about_bytes).await?),
         })

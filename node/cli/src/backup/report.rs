@@ -1,4 +1,4 @@
-//! What is said of a backup.
+//! Formats the summary of a verified backup as text or JSON.
 
 use quorate_raft::hex;
 use quorate_storage::backup::Summary;
@@ -12,7 +12,7 @@ pub(super) fn line(Summary { head, rows, bytes }: &Summary, format: Format) -> S
     match format {
         Format::Table => {
             format!(
-                "the backup is whole: {} of cluster {cluster_id}, up to entry {index} at {time}",
+                "the backup is valid: {} of cluster {cluster_id}, up to entry {index} at {time}",
                 bytes_for_people(*bytes)
             )
         }

@@ -1,4 +1,4 @@
-//! `quorate cluster restore`.
+//! `quorate cluster restore`: creates the data directory of a new cluster's first node from a backup.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,31 +18,33 @@ use crate::{Failure, stopped};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  The first node of a new cluster:
+  Create the first node of a new cluster:
     quorate cluster backup monday.backup
     quorate cluster restore monday.backup --name n1 --data-dir ./restored
 
-Start it with `quorate serve`. The other nodes join it with empty directories.
+Start the node with `quorate serve`. The other nodes join it with empty data
+directories.
 ")]
 pub(crate) struct Args {
-    /// A file, s3://BUCKET/KEY, or - for standard input.
+    /// The backup: a file, s3://BUCKET/KEY, or - for standard input.
     path: Place,
-    /// The data directory to make. It must not have the data of a node.
+    /// Data directory to create. It must not contain a node's data.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Name of the node that will start in it.
+    /// Name of the node that will use the directory.
     #[arg(long, default_value = "n1")]
     name: String,
-    /// Go on after the backup with the log in this data directory, of a stopped node of the former cluster.
+    /// After restoring the backup, replay the log in this data directory, which belongs to a stopped node of
+    /// the old cluster.
     #[arg(long, value_name = "DIR")]
     log_from: Option<PathBuf>,
-    /// The last entry to take from that log [default: its end].
+    /// Last log entry to replay [default: the end of the log].
     #[arg(long, value_name = "INDEX", requires = "log_from")]
     to_index: Option<u64>,
-    /// Take no entry later than this, such as 2026-12-24T18:00:00Z.
+    /// Replay the log only up to this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = time)]
     to_time: Option<SystemTime>,
-    /// For people, or one JSON object a line.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 }
@@ -83,29 +85,32 @@ fn print(Restored { identity, backup, index, time_ms }: &Restored, args: &Args) 
             "time": time,
         })),
         Format::Table => print_line(&format!(
-            "{dir} has cluster {former} up to entry {index} at {time}, and nothing later.\n\
-             {name} is the only member of the new cluster {cluster_id}. Start it, and let the others join:\n  \
+            "restored cluster {former} into {dir}, up to entry {index} at {time}; later changes are not \
+             included.\n\
+             {name} is the only member of the new cluster {cluster_id}. Start it, then join the other \
+             nodes:\n  \
              quorate serve --name {name} --data-dir {dir}"
         )),
     }
 }
 
 fn failed(error: &StartError) -> Failure {
-    const ROOM: &str = "make room on the disk of --data-dir, and restore again";
+    const ROOM: &str = "free up space on the disk of --data-dir, and restore again";
     match error {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),
         StartError::Storage(Error::Identity { path, .. }) => Failure::new(
-            format!("{} has the data of a node", path.display()),
-            "give --data-dir an empty directory",
+            format!("{} already contains a node's data", path.display()),
+            "set --data-dir to an empty directory",
         ),
         StartError::Storage(Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. }) => {
             let [needed, free] = [*needed_bytes, *free_bytes].map(bytes_for_people);
-            Failure::new(format!("the backup needs about {needed}, and {free} are free"), ROOM)
+            Failure::new(
+                format!("the backup needs about {needed} of disk space, but only {free} is free"),
+                ROOM,
+            )
         }
         StartError::Storage(Error::Closed) => Failure::new("the disk is full", ROOM),
-        StartError::Storage(Error::BadBackup { .. }) => {
-            Failure::new(error.to_string(), "take another backup")
-        }
+        StartError::Storage(Error::BadBackup { .. }) => Failure::new(error.to_string(), "use another backup"),
         _ => Failure::new(error.to_string(), ""),
     }
 }

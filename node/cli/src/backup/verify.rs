@@ -1,4 +1,4 @@
-//! `quorate backup verify`.
+//! `quorate backup verify`: checks that a backup is complete and not corrupt.
 
 use futures::TryStreamExt as _;
 use quorate_storage::backup::Reader;
@@ -10,7 +10,7 @@ use crate::output::{Format, print_line};
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  Exit code 1 says that it is damaged or cut short:
+  Verify a backup; exit code 1 means that it is corrupt or truncated:
     quorate cluster backup monday.backup
     quorate backup verify monday.backup
 ";
@@ -18,15 +18,15 @@ Examples:
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Args {
-    /// A file, s3://BUCKET/KEY, or - for standard input.
+    /// The backup: a file, s3://BUCKET/KEY, or - for standard input.
     path: Place,
-    /// For people, or one JSON object a line.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 }
 
 pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
-    let bad = |e: quorate_storage::Error| Failure::new(e.to_string(), "take another backup");
+    let bad = |e: quorate_storage::Error| Failure::new(e.to_string(), "use another backup");
     let (mut backup, mut reader) = (path.read(), Reader::default());
     while let Some(bytes) = backup.try_next().await.map_err(|why| Failure::new(why, path.advice()))? {
         reader.push(&bytes).map_err(bad)?;

@@ -1,4 +1,4 @@
-//! The load's connections: producers and consumers of the client, spread over the queues.
+//! Connects the load generator to a cluster: producers and consumers, spread over the benchmark's queues.
 
 use bytes::Bytes;
 use futures::FutureExt as _;

@@ -1,4 +1,4 @@
-//! `quorate bench`: measures a cluster, and checks what it promises while measuring.
+//! `quorate bench`: measures throughput and latency, and verifies delivery guarantees during the run.
 
 mod cluster;
 mod report;
@@ -21,46 +21,46 @@ use workflow::Workflow;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Producers only.
+    /// Benchmark publishing, without consumers.
     #[command(after_help = "\
 Examples:
-  Four producers, small messages:
+  Run four producers with small messages:
     quorate bench publish --producers 4 --size 100 --seconds 2
-  How long a receipt takes at a thousand a second:
+  Measure confirm latency at 1,000 messages per second:
     quorate bench publish --rate 1000 --seconds 2
 ")]
     Publish(Args),
-    /// Consumers and acknowledgements, of a backlog that is made first.
+    /// Publish a backlog, then benchmark receiving and acknowledging it.
     #[command(after_help = "\
 Examples:
-  How fast a backlog is drained:
+  Measure how fast a backlog drains:
     quorate bench receive --messages 20000
-  By one consumer, for a program:
+  Use one consumer, and print JSON:
     quorate bench receive --messages 5000 --consumers 1 -o json
 ")]
     Receive {
-        /// How many messages lie there when it begins.
+        /// Number of messages in the backlog.
         #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
         messages: u64,
         #[command(flatten)]
         args: Args,
     },
-    /// Producers, consumers and acknowledgements.
+    /// Benchmark publishing, receiving and acknowledging at the same time.
     #[command(after_help = "\
 Examples:
-  Four producers and four consumers on one queue:
+  Run four producers and four consumers on one queue:
     quorate bench pipeline --producers 4 --consumers 4 --seconds 2
-  From publish to receive at a steady rate, over two queues:
+  Measure end-to-end latency at a fixed rate, over two queues:
     quorate bench pipeline --rate 2000 --queues 2 --seconds 2
 ")]
     Pipeline(Args),
-    /// Steps of a workflow: each message is acknowledged in a transaction that also writes a key and
-    /// publishes what follows.
+    /// Benchmark transactions: each one acknowledges a message, writes a key and publishes a follow-up
+    /// message.
     #[command(after_help = "\
 Examples:
-  Eight workers:
+  Run eight workers:
     quorate bench transact --seconds 2
-  How long one step takes alone:
+  Measure the latency of one transaction at a time:
     quorate bench transact --producers 1 --window 1 --consumers 1 --seconds 2
 ")]
     Transact(Args),
@@ -71,31 +71,31 @@ const WAITING: u32 = 512;
 /// A run whose consumers receive nothing for so long has lost something.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The load. Makes queues of its own and deletes them at the end.
+/// Load settings. The benchmark creates its own queues and deletes them at the end.
 #[derive(clap::Args, Clone)]
 pub(super) struct Args {
-    /// How many producers, 1 to 10000.
+    /// Number of producers, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     producers: u32,
-    /// How many consumers, 1 to 10000, and at least one a queue; for all but `publish`.
+    /// Number of consumers, 1 to 10000, at least one per queue; ignored by `publish`.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     consumers: u32,
-    /// Most messages that a producer has without a receipt, 1 to 262144.
+    /// Maximum unconfirmed messages per producer, 1 to 262144.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(PRODUCER_WINDOW_MAX)))]
     window: u32,
-    /// Length of a body, at most 16MiB.
+    /// Message body size, at most 16MiB.
     #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = body_size)]
     size: usize,
-    /// How many queues the load is spread over, 1 to 10000.
+    /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
-    /// Messages a second, all producers together [default: as fast as it goes].
+    /// Total publish rate of all producers, in messages per second [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// How many seconds are measured; `receive` ends with its backlog.
+    /// Length of the measurement in seconds; `receive` instead runs until the backlog is empty.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How long the load runs before that.
+    /// Warm-up time before the measurement starts.
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     warmup: Duration,
     #[command(flatten)]
@@ -128,8 +128,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     };
     if work != Work::Publish && args.consumers < args.queues {
         return Err(Failure::usage(
-            format!("{} consumers cannot empty {} queues", args.consumers, args.queues),
-            "give at least one consumer a queue: more --consumers, or fewer --queues",
+            format!("{} consumers cannot drain {} queues", args.consumers, args.queues),
+            "each queue needs at least one consumer: raise --consumers or lower --queues",
         ));
     }
     let client = args.options.client()?;
@@ -231,7 +231,8 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
     if let (Work::Transact, Some(next)) = (work, names.last()) {
         for index in 0..args.consumers as usize {
             if let Err(error) = client.transaction().delete(&workflow::key(next, index)).commit().await {
-                trouble = Err(Failure::from(error).about(&format!("keys below {next}/ are left behind")));
+                trouble =
+                    Err(Failure::from(error).about(&format!("failed to delete the keys under {next}/")));
                 break;
             }
         }
@@ -239,7 +240,7 @@ async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Re
     for name in names {
         match queues.delete(name).await {
             Err(error) if error.reason() != Some(&quorate_client::Reason::UnknownQueue) => {
-                trouble = Err(Failure::from(error).about(&format!("queue {name} is left behind")));
+                trouble = Err(Failure::from(error).about(&format!("failed to delete queue {name}")));
             }
             _ => {}
         }
@@ -253,7 +254,7 @@ fn body_size(text: &str) -> Result<usize, String> {
         Ok(bytes)
     } else {
         Err(format!(
-            "{text} is out of range: {} to 16MiB, since each message says where it comes from",
+            "{text} is out of range: {} to 16MiB (each benchmark message carries its origin)",
             BYTES_MIN
         ))
     }

@@ -1,4 +1,4 @@
-//! The figures of a run.
+//! Prints benchmark results: throughput, latency percentiles and the outcome of verification.
 
 use quorate_load::{Outcome, Percentiles};
 use serde_json::{Value, json};
@@ -53,14 +53,14 @@ impl Report {
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         if let Some(error) = &self.error {
             return Err(Failure::new(
-                format!("{} errors, the first: {error}", self.errors),
-                "look at the cluster's state with `quorate cluster status`",
+                format!("{} errors; the first was: {error}", self.errors),
+                "check the cluster with `quorate cluster status`",
             ));
         }
         if !self.verified {
             return Err(Failure::new(
-                "the run is not verified: messages are missing, repeated or out of order",
-                "keep the data directories and report it",
+                "verification failed: messages are missing, duplicated or out of order",
+                "keep the data directories and report a bug",
             ));
         }
         Ok(())

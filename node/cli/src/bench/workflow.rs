@@ -1,5 +1,5 @@
-//! Steps of a workflow: whoever receives a message acknowledges it, writes down how far it is and publishes
-//! what follows, in one transaction.
+//! The `bench transact` workload: for each message, a worker acknowledges it, records its progress in a key
+//! and publishes a follow-up message, all in one transaction.
 
 use bytes::Bytes;
 use futures::StreamExt as _;

@@ -1,4 +1,4 @@
-//! `quorate cluster`: the members and who leads.
+//! `quorate cluster`: status, membership, leadership and maintenance subcommands.
 
 pub(super) mod quorum;
 mod recover;
@@ -17,15 +17,26 @@ use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Whether there is a majority, and how many members may fail; then each member.
+    /// Show whether the cluster has a quorum, how many failures it tolerates, and each member's state.
     #[command(after_help = "\
 Examples:
-  Who leads, and who lags:
+  Show the leader and each member's lag:
     quorate cluster status
-  The same, twice a second:
+  Refresh twice a second:
     quorate cluster status --watch 500ms
-  For a program, a line a member:
+  Print one JSON object per member:
     quorate cluster status -o json
+
+SHARD is the number of the Raft group; a cluster currently has only one.
+LAST, COMMITTED and APPLIED are the member's last, committed and applied Raft
+log indexes. LAG is the number of committed entries it has not applied yet.
+FLUSHED is the log index up to which the member's state is written to disk;
+later entries are replayed from the log after a restart.
+DIGEST compares a checksum of the member's state with those of other members at
+the same log index: `same`, `DIFFERS` (the replicas have diverged), or `-` (no
+other member reported a checksum for that index).
+RESERVE is the disk space kept free for acknowledgements, purges and deletes.
+The exit code is 4 if the cluster has no quorum.
 ")]
     Status {
         #[command(flatten)]
@@ -33,113 +44,114 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Let another member lead: the one that is named, or the one that suits best.
+    /// Transfer leadership to the named member, or to the best candidate.
     #[command(after_help = "\
 Examples:
-  Away from the node that leads:
+  Move leadership away from the current leader:
     quorate cluster transfer-leader
-  To a certain one:
+  Transfer it to a specific member:
     quorate cluster transfer-leader n2
 ")]
     TransferLeader {
-        /// Its name; without it, of those whose disks are well the one whose log is longest.
+        /// Name of the new leader [default: the member with the longest log among those with healthy disks].
         name: Option<String>,
         #[command(flatten)]
         options: Options,
     },
-    /// Before a node is taken down: it lets others lead, and is not ready. A restart ends that.
+    /// Prepare a node for shutdown: it gives up leadership and reports not ready, until it is restarted or
+    /// undrained.
     #[command(after_help = "\
 Examples:
-  Before work on a machine:
+  Drain a node before maintenance:
     quorate cluster drain n2
-  It stayed up after all:
+  Undo it if the node was not restarted:
     quorate cluster undrain n2
 ")]
     Drain {
-        /// Its name, as `cluster status` shows it.
+        /// Member name, as shown by `cluster status`.
         name: String,
         #[command(flatten)]
         options: Options,
     },
-    /// A node that was drained may lead again.
+    /// Allow a drained node to become leader again.
     #[command(after_help = "\
 Examples:
-  After work on a machine that stayed up:
+  Undrain a node after maintenance that needed no restart:
     quorate cluster undrain n2
-  Whom that concerns:
+  See which members are drained:
     quorate cluster status
 ")]
     Undrain {
-        /// Its name, as `cluster status` shows it.
+        /// Member name, as shown by `cluster status`.
         name: String,
         #[command(flatten)]
         options: Options,
     },
-    /// Remove the members beyond a number, before their pods are: those whose names end in `-N` or more.
+    /// Remove members before scaling down their pods: all whose name ends in an ordinal of N or higher.
     #[command(after_help = "\
 Examples:
-  From five pods, quorate-0 to quorate-4, to three:
+  Shrink from five pods, quorate-0 to quorate-4, to three:
     quorate cluster shrink --to 3
-  The same, with time for a leader to hand over:
+  Allow more time for a leadership transfer:
     quorate cluster shrink --to 3 --timeout 2m
 ")]
     Shrink {
-        /// How many are left, 1 to 99: members are numbered from 0 at the end of their names.
+        /// Number of members to keep, 1 to 99. The ordinals at the end of member names start at 0.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=99))]
         to: u64,
         #[command(flatten)]
         options: Options,
     },
-    /// Remove a member for good. A new one joins by itself: `quorate serve --join`.
+    /// Permanently remove a member. To add one, start it with `quorate serve --join`.
     #[command(after_help = "\
 Examples:
-  A node whose disk or machine is lost:
+  Remove a node whose disk or machine is lost:
     quorate cluster remove n4
-  Wait longer for the others to agree:
+  Wait longer for the change to commit:
     quorate cluster remove n3 --timeout 2m
 ")]
     Remove {
-        /// Its name, as `cluster status` shows it.
+        /// Member name, as shown by `cluster status`.
         name: String,
         #[command(flatten)]
         options: Options,
     },
-    /// When most of the members are lost for good: let one that is left go on.
+    /// Recover from the permanent loss of a majority, using one surviving member.
     #[command(
         subcommand,
         after_help = "\
 Examples:
-  Whom of the members this machine reaches, and how much each of them has:
+  List the reachable members and the length of their logs:
     quorate cluster recover plan
-  For a program, a line a member:
+  Print one JSON object per member:
     quorate cluster recover plan -o json
 "
     )]
     Recover(recover::Cmd),
-    /// Write a backup of everything that is acknowledged, while the cluster runs.
+    /// Back up all acknowledged data while the cluster is running.
     #[cfg(feature = "node")]
     Backup(crate::backup::make::Args),
-    /// Make the first node of a new cluster from a backup.
+    /// Create the first node of a new cluster from a backup.
     #[cfg(feature = "node")]
     Restore(crate::backup::restore::Args),
-    /// Return free pages of the state to the file system.
+    /// Reclaim disk space by compacting the members' state files.
     Compact(upkeep::Compact),
-    /// Read and check everything on the disks. A member that finds damage ends.
+    /// Check all data on the members' disks for corruption. A member that finds any exits.
     Scrub(upkeep::Scrub),
-    /// How far a rolling upgrade is, and its last step.
+    /// Show the progress of a rolling upgrade, or finalize it.
     #[command(subcommand, after_help = upgrade::EXAMPLES)]
     Upgrade(upgrade::Cmd),
-    /// Which versions of the replicated data the members' programs read, and which one is active.
+    /// Show the data format versions that each member supports, and the active version.
     #[command(after_help = "\
 Examples:
-  Before and after an upgrade of the nodes:
+  Check the versions before and after upgrading the nodes:
     quorate cluster version
-  When all of them run the new program, let it write what is new:
+  Activate the new version once all nodes run the new release:
     quorate cluster version --raise
 ")]
     Version {
-        /// Raise the active version to the highest that every member reads and writes. Older programs can
-        /// take part no more
+        /// Raise the active version to the highest that every member can read and write. Nodes that run an
+        /// older release can then no longer take part
         #[arg(long)]
         raise: bool,
         #[command(flatten)]
@@ -154,7 +166,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let leader = options.client()?.cluster().transfer_leader(name.as_deref()).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
-                Format::Table => print_line(&format!("{leader} leads")),
+                Format::Table => print_line(&format!("{leader} is the leader")),
             }
         }
         Cmd::Drain { name, options } => {
@@ -164,17 +176,17 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let leads = seen.members.iter().any(|one| Some(one.id) == seen.leader_id && one.name == name);
             match options.output {
                 Format::Json => print_json(&json!({ "drained": name, "leads": leads })),
-                Format::Table if leads => {
-                    print_line(&format!("{name} is drained, and leads until another member can"))
-                }
-                Format::Table => print_line(&format!("{name} lets others lead and can be taken down")),
+                Format::Table if leads => print_line(&format!(
+                    "{name} is drained, but stays leader until another member can take over"
+                )),
+                Format::Table => print_line(&format!("{name} is drained and can be shut down")),
             }
         }
         Cmd::Undrain { name, options } => {
             options.client()?.cluster().undrain(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "undrained": name })),
-                Format::Table => print_line(&format!("{name} may lead again")),
+                Format::Table => print_line(&format!("{name} is no longer drained and can become leader")),
             }
         }
         Cmd::Recover(subcommand) => recover::run(subcommand).await,
@@ -190,7 +202,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options.client()?.cluster().remove(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "removed": name })),
-                Format::Table => print_line(&format!("{name} is no member any more")),
+                Format::Table => print_line(&format!("{name} was removed from the cluster")),
             }
         }
         Cmd::Version { raise, options } => {

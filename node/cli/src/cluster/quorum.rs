@@ -1,4 +1,4 @@
-//! Whether a cluster goes on, and how many of its members may fail before it does not.
+//! Computes whether a cluster has a quorum and how many more voter failures it tolerates.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,14 +44,16 @@ impl fmt::Display for Quorum {
         let answering = self.voters - self.away.len();
         let away = match self.away.is_empty() {
             true => String::new(),
-            false => format!(" (not {})", self.away.join(", ")),
+            false => format!(" (unreachable: {})", self.away.join(", ")),
         };
-        let voters = format!("{answering} of {} voters answer{away}", self.voters);
+        let voters = format!("{answering} of {} voters reachable{away}", self.voters);
         match (self.may_fail(), &self.leader) {
             (None, _) => write!(f, "NO quorum: {voters}; nothing can be published or acknowledged"),
-            (Some(_), None) => write!(f, "no leader: {voters}, and one of them is being elected"),
-            (Some(0), Some(leader)) => write!(f, "quorum: {voters}, {leader} leads; none may fail"),
-            (Some(more), Some(leader)) => write!(f, "quorum: {voters}, {leader} leads; {more} may fail"),
+            (Some(_), None) => write!(f, "no leader: {voters}; an election is in progress"),
+            (Some(0), Some(leader)) => write!(f, "quorum: {voters}, leader {leader}; failure tolerance 0"),
+            (Some(more), Some(leader)) => {
+                write!(f, "quorum: {voters}, leader {leader}; failure tolerance {more}")
+            }
         }
     }
 }
@@ -75,24 +77,28 @@ mod tests {
     fn the_first_line_says_how_many_may_fail() {
         use Role::{Candidate, Follower, Leader, Learner, Unreachable};
         let cases: [(&[Role], &str); 7] = [
-            (&[Leader, Follower, Follower], "quorum: 3 of 3 voters answer, n1 leads; 1 may fail"),
+            (
+                &[Leader, Follower, Follower],
+                "quorum: 3 of 3 voters reachable, leader n1; failure tolerance 1",
+            ),
             (
                 &[Follower, Leader, Unreachable],
-                "quorum: 2 of 3 voters answer (not n3), n2 leads; none may fail",
+                "quorum: 2 of 3 voters reachable (unreachable: n3), leader n2; failure tolerance 0",
             ),
-            (&[Leader], "quorum: 1 of 1 voters answer, n1 leads; none may fail"),
-            (&[Leader, Learner], "quorum: 1 of 1 voters answer, n1 leads; none may fail"),
+            (&[Leader], "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0"),
+            (&[Leader, Learner], "quorum: 1 of 1 voters reachable, leader n1; failure tolerance 0"),
             (
                 &[Follower, Candidate, Follower],
-                "no leader: 3 of 3 voters answer, and one of them is being elected",
+                "no leader: 3 of 3 voters reachable; an election is in progress",
             ),
             (
                 &[Follower, Unreachable, Unreachable],
-                "NO quorum: 1 of 3 voters answer (not n2, n3); nothing can be published or acknowledged",
+                "NO quorum: 1 of 3 voters reachable (unreachable: n2, n3); nothing can be published or \
+                 acknowledged",
             ),
             (
                 &[Leader, Follower, Follower, Follower, Unreachable],
-                "quorum: 4 of 5 voters answer (not n5), n1 leads; 1 may fail",
+                "quorum: 4 of 5 voters reachable (unreachable: n5), leader n1; failure tolerance 1",
             ),
         ];
         for (roles, line) in cases {

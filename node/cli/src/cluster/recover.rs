@@ -1,4 +1,4 @@
-//! `quorate cluster recover`: going on after most of the members were lost for good.
+//! `quorate cluster recover`: restores service after a majority of the members is permanently lost.
 
 use quorate_client::Survivor;
 use serde_json::json;
@@ -10,31 +10,31 @@ use crate::table::{table, verdict};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
-    /// Who answers, whose log is the longest, and what would be lost.
+    /// Show which members are reachable, which has the longest log, and what recovery would lose.
     #[command(after_help = "\
 Examples:
-  Before anything else; it changes nothing:
+  Run this first; it changes nothing:
     quorate cluster recover plan
-  For a program, a line a member:
+  Print one JSON object per member:
     quorate cluster recover plan -o json
 ")]
     Plan {
         #[command(flatten)]
         options: Options,
     },
-    /// Have a member go on alone, with the log that it has.
+    /// Make one surviving member the only member of the cluster, with its current log.
     #[command(after_help = "\
 Examples:
-  The member that the plan names:
+  Recover with the member that the plan recommends:
     quorate cluster recover plan
     quorate cluster recover apply n2
 
-Refused while a majority answers, and if another member has a longer log. What
-only the lost members had is gone, even if it was acknowledged. Never start them
-again with their data.
+Recovery is rejected while a majority is reachable, or if another member has a
+longer log. Data that only the lost members had is gone, even if it was
+acknowledged. Never restart the lost members with their old data.
 ")]
     Apply {
-        /// Its name, as the plan shows it.
+        /// Member name, as shown by `cluster recover plan`.
         name: String,
         #[command(flatten)]
         options: Options,
@@ -51,7 +51,9 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options.client()?.cluster().recover(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),
-                Format::Table => print_line(&format!("{name} goes on alone in some seconds")),
+                Format::Table => {
+                    print_line(&format!("{name} will continue as the only member in a few seconds"))
+                }
             }
         }
     }
@@ -77,13 +79,17 @@ fn plan(survivors: &[Survivor], output: Format) -> Result<(), Failure> {
     let (count, answering) = (voters.clone().count(), voters.filter(|one| one.last.is_some()).count());
     let line = match chosen {
         _ if answering > count / 2 => {
-            format!("{answering} of {count} voters answer: there is a majority, and nothing to recover")
+            format!(
+                "{answering} of {count} voters reachable: a majority is available, so there is nothing to \
+                 recover"
+            )
         }
         Some(Survivor { name, last: Some((_, index)), .. }) => format!(
-            "{answering} of {count} voters answer. If the others are lost for good: `quorate cluster recover apply {name}`, \
-             which has the log up to entry {index}. What only the others have after that would be lost"
+            "{answering} of {count} voters reachable. If the others are permanently lost, run \
+             `quorate cluster recover apply {name}`. That member has the log up to entry {index}; later \
+             entries that only the others have would be lost"
         ),
-        _ => "no member answers".into(),
+        _ => "no member is reachable".into(),
     };
     print_line(&line)?;
     let mut out = table(&["NAME", "ID", "VOTER", "ANSWERS", "TERM", "LAST"]);

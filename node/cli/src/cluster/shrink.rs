@@ -1,4 +1,4 @@
-//! `quorate cluster shrink`: members leave before their pods do.
+//! `quorate cluster shrink`: removes the highest-numbered members before their pods are scaled down.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +22,12 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
             done => done?,
         }
         if options.output == Format::Table {
-            print_line(&format!("{name} is no member any more"))?;
+            print_line(&format!("{name} was removed from the cluster"))?;
         }
     }
     match options.output {
         Format::Json => print_json(&json!({ "removed": surplus })),
-        Format::Table if surplus.is_empty() => print_line("there are no more members than that"),
+        Format::Table if surplus.is_empty() => print_line("no members to remove"),
         Format::Table => Ok(()),
     }
 }
@@ -43,10 +43,10 @@ fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
     if sets.len() > 1 {
         let sets: Vec<&str> = sets.into_iter().collect();
         let what = format!(
-            "the members are of several sets ({}): which ones are to leave is not clear",
+            "member names have different prefixes ({}), so it is unclear which members to remove",
             sets.join(", ")
         );
-        return Err(Failure::new(what, "remove them by their names: `quorate cluster remove NAME`"));
+        return Err(Failure::new(what, "remove them by name: `quorate cluster remove NAME`"));
     }
     let mut surplus: Vec<(u64, &String)> = numbered
         .iter()

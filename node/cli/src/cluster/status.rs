@@ -1,4 +1,4 @@
-//! What `quorate cluster status` shows.
+//! `quorate cluster status`: prints the quorum summary, warnings and one row per replica.
 
 use quorate_client::{DiskState, ReplicaStatus, Role};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ pub(super) async fn run(watch: Watch, options: &Options) -> Result<(), Failure> 
     if watch.is_on() || !is_lost {
         return Ok(());
     }
-    let action = "start the nodes that do not answer, or see why the others do not reach them";
+    let action = "start the unreachable nodes, or check the network between the nodes";
     Err(Failure { code: NO_QUORUM, ..Failure::new("the cluster has no quorum", action) })
 }
 
@@ -102,14 +102,15 @@ fn warnings(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure
     match replicas.iter().map(|replica| replica.data_loss_epoch).max() {
         None | Some(0) => {}
         Some(times) => frame.line(&format!(
-            "data may have been lost: {} the cluster was recovered or restored; `quorate audit` says from when",
+            "data may have been lost: the cluster was recovered or restored {}; see `quorate audit` for \
+             details",
             if times == 1 { "once".to_owned() } else { format!("{times} times") }
         ))?,
     }
     for one in replicas.iter().filter(|one| one.clock_ahead_ms.unsigned_abs() > CLOCK_SHOWN_MS) {
         let way = if one.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = one.clock_ahead_ms.unsigned_abs() / 1000;
-        frame.line(&format!("the clock of {} is {seconds}s {way} the time of the cluster", one.name))?;
+        frame.line(&format!("the clock of {} is {seconds}s {way} cluster time", one.name))?;
     }
     Ok(())
 }

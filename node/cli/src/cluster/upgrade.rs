@@ -1,4 +1,4 @@
-//! `quorate cluster upgrade`: how far a rolling upgrade is, and its last step.
+//! `quorate cluster upgrade`: shows the progress of a rolling upgrade and finalizes it.
 
 use quorate_client::Versions;
 use serde_json::json;
@@ -9,21 +9,21 @@ use crate::output::{Format, print_json, print_line};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  While nodes are restarted with the new program:
+  Check progress while the nodes restart with the new release:
     quorate cluster upgrade status
-  When all run it, and there is no reason to go back:
+  Finalize once all nodes run it and you will not roll back:
     quorate cluster upgrade finalize
 ";
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
-    /// Which members still run the former program, and whether the upgrade can be finalized.
+    /// Show which members still run the old release, and whether the upgrade can be finalized.
     #[command(after_help = EXAMPLES)]
     Status {
         #[command(flatten)]
         options: Options,
     },
-    /// Let the new program write its version of the data. The former program can take part no more.
+    /// Activate the new data format version. Nodes that run the old release can then no longer take part.
     #[command(after_help = EXAMPLES)]
     Finalize {
         #[command(flatten)]
@@ -68,16 +68,17 @@ impl Upgrade {
     fn state(&self) -> (&'static str, String) {
         let Self { active, target, behind } = self;
         let (state, rest) = if active >= target {
-            ("done", "no member writes a later one".to_owned())
+            ("done", "no member supports a newer one".to_owned())
         } else if behind.is_empty() {
             (
                 "ready",
                 format!(
-                    "all members read version {target}: `quorate cluster upgrade finalize` ends the upgrade"
+                    "all members support version {target}: run `quorate cluster upgrade finalize` to \
+                     finish the upgrade"
                 ),
             )
         } else {
-            ("rolling", format!("version {target} waits for the new program on {}", behind.join(", ")))
+            ("rolling", format!("version {target} requires upgrading {}", behind.join(", ")))
         };
         (state, format!("version {active} is active, and {rest}"))
     }

@@ -1,4 +1,4 @@
-//! `quorate cluster compact` and `scrub`: work on the files of the members, one after the other.
+//! `quorate cluster compact` and `scrub`: disk maintenance, run on one member at a time.
 
 use quorate_client::{Cluster, Role};
 use serde_json::json;
@@ -11,13 +11,13 @@ use crate::units::{bytes_for_people, rate};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  After a long backlog, each member in turn:
+  Compact each member in turn, such as after a large backlog has drained:
     quorate cluster compact
-  Only one:
+  Compact one member:
     quorate cluster compact n2
 ")]
 pub(crate) struct Compact {
-    /// A member; without it all of them, the leader last.
+    /// Member to compact [default: all members, the leader last].
     name: Option<String>,
     #[command(flatten)]
     options: Options,
@@ -26,15 +26,15 @@ pub(crate) struct Compact {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Each member in turn, up to the first that is damaged:
+  Check each member in turn, stopping at the first with corrupt data:
     quorate cluster scrub
-  One, as fast as its disk reads:
+  Check one member with no rate limit:
     quorate cluster scrub n2 --rate 0
 ")]
 pub(crate) struct Scrub {
-    /// A member; without it all of them, the leader last.
+    /// Member to check [default: all members, the leader last].
     name: Option<String>,
-    /// Most bytes a second, 64KiB or more; 0: no limit.
+    /// Read rate limit in bytes per second, at least 64KiB; 0: no limit.
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = rate)]
     rate: u64,
     #[command(flatten)]
@@ -59,7 +59,9 @@ pub(super) async fn scrub(Scrub { name, rate, options }: Scrub) -> Result<(), Fa
         let bytes = cluster.scrub(&name, Some(rate)).await?;
         match options.output {
             Format::Json => print_json(&json!({ "name": name, "checked_bytes": bytes })),
-            Format::Table => print_line(&format!("{name} found no damage in {}", bytes_for_people(bytes))),
+            Format::Table => {
+                print_line(&format!("{name} found no corruption in {}", bytes_for_people(bytes)))
+            }
         }?;
     }
     Ok(())
@@ -73,8 +75,8 @@ async fn members(cluster: &Cluster, name: Option<String>) -> Result<Vec<String>,
     let mut replicas = cluster.status().await?;
     if let Some(away) = replicas.iter().find(|one| one.role == Role::Unreachable) {
         return Err(Failure::new(
-            format!("{} does not answer", away.name),
-            "bring it back first, or name one member",
+            format!("{} is unreachable", away.name),
+            "bring it back first, or specify a single member",
         ));
     }
     replicas.sort_by_key(|one| one.role == Role::Leader);

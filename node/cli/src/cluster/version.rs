@@ -1,4 +1,4 @@
-//! What `quorate cluster version` shows.
+//! Prints the output of `quorate cluster version`: the data format versions that each member supports.
 
 use quorate_client::{MemberVersions, Versions};
 use serde_json::{Value, json};

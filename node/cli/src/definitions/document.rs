@@ -1,4 +1,4 @@
-//! The whole file.
+//! The top-level schema of a definitions file: namespaces, quotas, users and grants.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `quorate export`.
+//! `quorate export`: prints the cluster's definitions as YAML or JSON.
 
 use super::document::Document;
 use crate::Failure;
@@ -8,9 +8,9 @@ use crate::output::{Format, print_bytes_line, print_json};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Of all namespaces, as YAML; defaults and secrets are left out:
+  Export all namespaces as YAML; defaults and secrets are omitted:
     quorate export > definitions.yaml
-  As JSON:
+  Export as JSON:
     quorate export -o json
 ")]
 pub(crate) struct Args {

@@ -1,4 +1,4 @@
-//! `quorate import`.
+//! `quorate import`: applies a definitions file to the cluster.
 
 use quorate_client::{Client, Error, NewUser, Start};
 use serde_json::json;
@@ -13,18 +13,18 @@ use crate::units::many;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  What would change, and then the change:
+  Preview the changes, then apply them:
     quorate export > definitions.yaml
     quorate import definitions.yaml --dry-run
     quorate import definitions.yaml
 
-Queues, subscriptions and users that the file does not name stay as they are.
-Of those that it names, a setting that is left out goes back to its default.
+Queues, subscriptions and users that are not in the file are left unchanged.
+For those in the file, omitted settings are reset to their defaults.
 ")]
 pub(crate) struct Args {
-    /// YAML or JSON, as `quorate export` writes it; - is standard input.
+    /// YAML or JSON file in the format of `quorate export`; - reads standard input.
     file: String,
-    /// Only show what would change.
+    /// Show the changes without applying them.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -37,7 +37,8 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     let steps = plan(&there, &wanted)?;
     for name in unlisted(&there, &wanted) {
         warn(&format!(
-            "the subscription {name} is not in the file, and keeps messages until `quorate sub delete` removes it"
+            "the subscription {name} is not in the file; it keeps accumulating messages until you remove \
+             it with `quorate sub delete`"
         ));
     }
     let count = many(steps.len() as u64, "change");
@@ -64,8 +65,9 @@ fn read(file: &str) -> Result<Document, Failure> {
     let text =
         if file == "-" { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) };
     let text =
-        text.map_err(|why| Failure::usage(format!("{file} cannot be read: {why}"), "check the path"))?;
-    let wrong = |why| Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the form");
+        text.map_err(|why| Failure::usage(format!("failed to read {file}: {why}"), "check the path"))?;
+    let wrong =
+        |why| Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the format");
     serde_saphyr::from_str(&text).map_err(wrong)
 }
 

@@ -1,4 +1,5 @@
-//! Definitions: the settings of a cluster as a file for version control. No messages, no secrets.
+//! Export and import of definitions: a cluster's configuration as a file for version control, without
+//! messages or secrets.
 
 mod document;
 pub(super) mod export;

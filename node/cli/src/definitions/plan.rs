@@ -1,4 +1,4 @@
-//! The steps from the definitions that a cluster has to those of a file.
+//! Compares a definitions file with the cluster's current definitions and plans the operations to apply it.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,8 @@ pub(super) enum Action {
 pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Failure> {
     if there.users.is_empty() && !wanted.users.is_empty() {
         return Err(Failure::new(
-            "the cluster has no users, and those of the file have no passwords or tokens: nobody could log in",
+            "the cluster has no users yet, and imported users have no passwords or tokens, so nobody could \
+             log in",
             "create an administrator first, with `quorate user create NAME --admin`",
         ));
     }
@@ -150,7 +151,7 @@ impl Plan {
                     format!("order and per-key-inflight of the subscription {} cannot be changed", path[2]);
                 return Err(Failure::new(
                     what,
-                    "write them as `quorate export` has them, or name a new subscription",
+                    "keep the values that `quorate export` shows, or use a new subscription name",
                 ));
             }
             Some(old) if *old != new => {

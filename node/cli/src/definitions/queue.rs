@@ -1,4 +1,4 @@
-//! The definition of a queue.
+//! A queue's entry in a definitions file, and its conversion to and from client settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 

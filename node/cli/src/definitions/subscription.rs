@@ -1,4 +1,4 @@
-//! The definition of a subscription.
+//! A subscription's entry in a definitions file, and its conversion to and from client settings.
 
 use quorate_client::{Filter, SubscriptionSettings};
 use serde_json::Value;

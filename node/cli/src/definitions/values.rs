@@ -1,4 +1,4 @@
-//! Values as people write them on the command line.
+//! Durations, sizes and enums in a definitions file, written with the same syntax as on the command line.
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ macro_rules! word {
                     quorate_client::$name::$first => Ok(Self::$first),
                     $(quorate_client::$name::$other => Ok(Self::$other),)*
                     _ => Err(crate::Failure::new(
-                        "the cluster has a setting that this program does not know",
-                        "use the program that the nodes run",
+                        "the cluster has a setting that this version of quorate does not support",
+                        "use the same version as the nodes",
                     )),
                 }
             }

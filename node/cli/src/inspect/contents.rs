@@ -1,4 +1,4 @@
-//! Messages and keys, as lines of JSON.
+//! Prints the messages or keys in a stopped node's data directory as JSON lines.
 
 use quorate_client::Meta;
 use quorate_machine::command::{Start, StartKind};
@@ -26,7 +26,7 @@ pub(super) fn messages(
         && let Ok(unseen @ 1..) = read::stat(rows, namespace, queue, sub).map(|stat| stat.unseen)
     {
         warn(&format!(
-            "{sub} has not looked at the last {} yet: leave out --sub for them",
+            "{sub} has not scanned the last {} yet; omit --sub to include them",
             many(unseen, "message")
         ));
     }
@@ -60,8 +60,8 @@ pub(super) fn messages(
     }
     let Some((from, why)) = damage else { return Ok(()) };
     Err(Failure::new(
-        format!("messages are left out, none before position {from}: {why}"),
-        "look for them on another node",
+        format!("some messages are unreadable and were skipped, starting at position {from} or later: {why}"),
+        "read them from another node",
     ))
 }
 

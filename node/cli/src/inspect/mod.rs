@@ -1,4 +1,4 @@
-//! `quorate inspect`: what the data directory of a stopped node holds.
+//! `quorate inspect`: reads the data directory of a stopped node.
 
 mod contents;
 mod overview;
@@ -14,30 +14,30 @@ use crate::{Failure, stopped};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Whose directory it is, how far its log reaches, and its queues:
+  Show the node's identity, log range and queues:
     quorate inspect ./stopped
-  The messages that are not done, as `publish --format jsonl` reads them:
+  Export unacknowledged messages for `publish --format jsonl`:
     quorate inspect ./stopped --queue orders --sub default > left.jsonl
 
-All of the log counts, also its last entries, which may not be committed. If a
-part is damaged, the rest is shown and the exit code is 1.
+The whole log is included, even its last entries, which may be uncommitted. If
+some data is corrupt, the rest is shown and the exit code is 1.
 ")]
 pub(super) struct Args {
     /// The data directory.
     dir: PathBuf,
-    /// Print the messages that this queue stores, one JSON object a line.
+    /// Print the messages stored in this queue, one JSON object per line.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
-    /// Only those that this subscription is not done with.
+    /// Only messages that this subscription has not finished.
     #[arg(long, value_name = "NAME", requires = "queue")]
     sub: Option<String>,
-    /// Print the keys and values of the KV, one JSON object a line.
+    /// Print the contents of the key-value store, one JSON object per line.
     #[arg(long, conflicts_with = "queue")]
     kv: bool,
-    /// The namespace of the queue or the KV.
+    /// Namespace of the queue or key-value store.
     #[arg(long, value_name = "NAME", default_value = "default")]
     namespace: String,
-    /// For people, or one JSON object a line.
+    /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 }
@@ -45,12 +45,12 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let node = stopped::open(&args.dir).await?;
     if let Some(what) = DataDir::damage(&args.dir) {
-        warn(&format!("the node has met damage: {what}"));
+        warn(&format!("the node detected corruption: {what}"));
     }
     let caught_up = node.catch_up();
     let shown = show(&node, &args);
     node.close().await;
-    caught_up.map_err(|why| Failure::new(format!("the end of the log is left out: {why}"), "")).and(shown)
+    caught_up.map_err(|why| Failure::new(format!("the end of the log was skipped: {why}"), "")).and(shown)
 }
 
 fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {

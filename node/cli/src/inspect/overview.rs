@@ -1,4 +1,4 @@
-//! The node, and each subscription in its state.
+//! Prints a stopped node's identity, log range and subscriptions.
 
 use quorate_machine::read::{self, ReadError, Stat};
 use quorate_machine::store::Read;
@@ -33,7 +33,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
     }
     print_line(&format!("{name}, member {id} of cluster {cluster_id}, as of {time}"))?;
     print_line(&format!(
-        "its log has entries {first} to {} (term {}), committed up to {committed} at least",
+        "its log has entries {first} to {} (term {}), committed at least up to {committed}",
         last.index, last.term
     ))?;
     let mut out = table(&["NAMESPACE", "QUEUE", "SUBSCRIPTION", "LENGTH", "PARKED", "SIZE"]);

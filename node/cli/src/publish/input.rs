@@ -1,4 +1,4 @@
-//! Where messages come from: an argument, a file, standard input.
+//! Reads message bodies from an argument, a file or standard input.
 
 use std::path::Path;
 
@@ -17,12 +17,12 @@ const OBJECT_BYTES_MAX: usize = 6 * BODY_BYTES_MAX + 1024 * 1024;
 /// How messages stand in a file.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// One a line, without the line's end.
+    /// One message per line, without the newline.
     #[default]
     Lines,
-    /// All of it is one message, whatever bytes there are.
+    /// The whole file is one message; it may be binary.
     Whole,
-    /// A JSON object a line, as `receive -o json` prints them.
+    /// One JSON object per line, as printed by `receive -o json`.
     Jsonl,
 }
 
@@ -53,8 +53,8 @@ impl Input {
             (None, Some(path)) if path != Path::new("-") => {
                 let file = tokio::fs::File::open(path).await.map_err(|error| {
                     Failure::new(
-                        format!("{} cannot be read: {error}", path.display()),
-                        "check the path that --file names",
+                        format!("failed to read {}: {error}", path.display()),
+                        "check the path given to --file",
                     )
                 })?;
                 Box::new(BufReader::with_capacity(BUFFER_BYTES, file))
@@ -77,8 +77,8 @@ impl Input {
                     Form::Whole => String::new(),
                     _ => format!(" after line {}", self.lines),
                 };
-                let what = format!("{} cannot be read{place}: {error}", self.name);
-                Failure::new(what, "check what --file names")
+                let what = format!("failed to read {}{place}: {error}", self.name);
+                Failure::new(what, "check the path given to --file")
             })?;
             let whole = self.form == Form::Whole;
             if chunk.is_empty() {
@@ -92,8 +92,8 @@ impl Input {
             if self.partial.len() + taken > most {
                 let place = if whole { self.name.clone() } else { format!("line {}", self.lines + 1) };
                 return Err(Failure::new(
-                    format!("{place} is longer than 16 MiB, the longest body"),
-                    "put it into an object store and send the reference",
+                    format!("{place} exceeds the maximum body size of 16 MiB"),
+                    "put the payload in an object store and publish a reference to it",
                 ));
             }
             self.partial.extend_from_slice(&chunk[..taken]);

@@ -1,4 +1,4 @@
-//! `quorate publish`: a message, or those of a file.
+//! `quorate publish`: publishes one message, or a stream of messages from a file.
 
 pub(super) mod input;
 mod object;
@@ -26,62 +26,63 @@ use report::Report;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  One message:
+  Publish one message:
     quorate publish orders '{\"id\":1,\"item\":\"book\"}'
-  With a key, an id under which it is stored once, and not before tomorrow:
+  Publish with a key, a deduplication id and a delay of one day:
     quorate publish orders 'pay' --key anna --id pay-1 --delay 1d
-  One a line, with the key from a field:
+  Publish one message per line, taking the key from a JSON field:
     quorate publish orders --file orders.jsonl --key-field /customer
-  What one queue prints, into another, with its keys, ids and headers:
+  Pipe messages from one queue to another, keeping keys, ids and headers:
     quorate receive orders --wait 1s -o json | \\
       quorate publish payments --file - --format jsonl
 ")]
 pub(super) struct Args {
     /// The queue.
     queue: String,
-    /// The message; instead of it, --file gives any number.
+    /// Message body. Use --file instead to publish several messages.
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     body: Option<String>,
-    /// Messages from a file; - reads standard input. Ends at the first line that is refused: nothing behind
-    /// it is stored.
+    /// Read messages from a file; - reads standard input. Stops at the first rejected line; no later line is
+    /// stored.
     #[arg(long, value_name = "PATH|-")]
     file: Option<std::path::PathBuf>,
-    /// How messages stand in the file. An object of jsonl has body or body_base64, and key, id, headers,
-    /// subject, delay or at, ttl, priority if it likes; options give what it does not say.
+    /// Format of the file. A jsonl object needs body or body_base64, and may have key, id, headers, subject,
+    /// delay or at, ttl and priority. Options supply the defaults for omitted fields.
     #[arg(long, value_enum, default_value_t, conflicts_with = "body")]
     format: Form,
-    /// Key of the message, or of all of them, at most 1 KiB.
+    /// Message key, at most 1 KiB; with --file, it applies to every message.
     #[arg(long, conflicts_with = "key_field")]
     key: Option<String>,
-    /// Takes the key from the body, a JSON object.
+    /// Take the key from this field of the JSON body.
     #[arg(long, value_name = "/JSON/POINTER", value_parser = pointer)]
     key_field: Option<String>,
-    /// Id of the message, at most 256 bytes: while it is in the queue, another of this id is not stored.
+    /// Deduplication id, at most 256 bytes. While the message is in the queue, another with the same id is
+    /// not stored.
     #[arg(long, conflicts_with = "id_field")]
     id: Option<String>,
-    /// Takes the id from the body, a JSON object.
+    /// Take the id from this field of the JSON body.
     #[arg(long, value_name = "/JSON/POINTER", value_parser = pointer)]
     id_field: Option<String>,
-    /// A header; may be repeated.
+    /// Message header; may be repeated.
     #[arg(long, value_name = "K=V", value_parser = header)]
     header: Vec<(String, String)>,
-    /// Subject, such as orders.eu.created.
+    /// Message subject, such as orders.eu.created.
     #[arg(long)]
     subject: Option<String>,
-    /// Hand it out so long after it was published, and not before [default: at once].
+    /// Delay delivery by this long after publishing [default: no delay].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     delay: Option<Duration>,
-    /// Hand it out at this time, such as 2026-12-24T18:00:00Z, and not before.
+    /// Delay delivery until this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "delay")]
     at: Option<SystemTime>,
-    /// Let it expire so long after it was due, unless a consumer holds it then [default: as the queue has
-    /// it].
+    /// Expire the message this long after it becomes due, unless a consumer holds it at that time
+    /// [default: the queue's TTL].
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     ttl: Option<Duration>,
-    /// 0 to 9; 9 goes first. Only in queues that have priorities.
+    /// Priority, from 0 to 9 (highest). Requires a queue with priorities enabled.
     #[arg(long, value_name = "0-9", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9))]
     priority: u8,
-    /// Most messages without a receipt.
+    /// Maximum number of unconfirmed messages in flight.
     #[arg(long, value_name = "N", default_value_t = 1024)]
     window: u32,
     #[command(flatten)]
@@ -106,7 +107,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         && run.report.failed.is_none()
     {
         // Every message has its receipt; only the session's name stays until it expires.
-        warn(&format!("the producer session could not be closed: {error}"));
+        warn(&format!("failed to close the producer session: {error}"));
     }
     run.report.end(ended, args.options.output)
 }
@@ -115,14 +116,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 fn check(args: &Args, is_one: bool) -> Result<(), Failure> {
     if args.id.is_some() && !is_one {
         return Err(Failure::usage(
-            "--id names one message, and --file may give several",
+            "--id applies to one message, but --file may contain several",
             "take the ids from fields with --id-field or --format jsonl, or send the file as one message with --format whole",
         ));
     }
     if args.format == Form::Jsonl && (args.key_field.is_some() || args.id_field.is_some()) {
         return Err(Failure::usage(
-            "--key-field and --id-field look into bodies, and the objects of --format jsonl have \"key\" and \"id\" beside the body",
-            "leave them out, or leave --format out if each line is a body",
+            "--key-field and --id-field cannot be used with --format jsonl, whose objects have their own \
+             \"key\" and \"id\" fields",
+            "omit these options, or omit --format if each line is a message body",
         ));
     }
     Ok(())
@@ -218,14 +220,14 @@ impl Run<'_> {
         if args.format == Form::Jsonl {
             return object::message(&line.body, meta).map_err(|problem| {
                 let what = format!("line {}: {problem}", line.number);
-                Failure::new(what, "correct the line; `quorate receive -o json` prints such lines")
+                Failure::new(what, "correct the line; `quorate receive -o json` shows the format")
             });
         }
         if args.key_field.is_some() || args.id_field.is_some() {
             let value: serde_json::Value = serde_json::from_slice(&line.body).map_err(|error| {
                 Failure::new(
-                    format!("line {} is no JSON, so it has no fields: {error}", line.number),
-                    "correct the line, or leave --key-field and --id-field out",
+                    format!("line {} is not valid JSON: {error}", line.number),
+                    "correct the line, or omit --key-field and --id-field",
                 )
             })?;
             if let Some(pointer) = &args.key_field {
@@ -244,7 +246,7 @@ fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, 
         Some(serde_json::Value::String(text)) => Ok(text.clone()),
         // Several numbers would be the same text.
         Some(serde_json::Value::Number(number)) if number.is_f64() => Err(Failure::new(
-            format!("line {line} has a number at {pointer} that is no whole number of at most 64 bits"),
+            format!("line {line} has a number at {pointer} that is not a 64-bit integer"),
             "write it as a string",
         )),
         Some(scalar @ (serde_json::Value::Number(_) | serde_json::Value::Bool(_))) => Ok(scalar.to_string()),
@@ -267,13 +269,13 @@ fn progress(lines: bool) -> ProgressBar {
 }
 
 fn pointer(text: &str) -> Result<String, String> {
-    if text.starts_with('/') { Ok(text.into()) } else { Err("a JSON pointer begins with /".into()) }
+    if text.starts_with('/') { Ok(text.into()) } else { Err("a JSON pointer must start with /".into()) }
 }
 
 pub(super) fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
-        _ => Err("a header reads name=value".into()),
+        _ => Err("a header must have the form name=value".into()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A message as an object of JSON: what `quorate receive -o json` prints can be published again.
+//! Parses a message from a JSON line, so that the output of `quorate receive -o json` can be published again.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const FIELDS: &str =
 pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String> {
     let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
         let problem = error.to_string(); // it ends in a place, whose line is the first of this one
-        format!("it is no JSON object: {}", problem.split(" at line ").next().unwrap_or_default())
+        format!("not a JSON object: {}", problem.split(" at line ").next().unwrap_or_default())
     })?;
     let (mut meta, mut body) = (given, None);
     let is_timed = ["delay", "at"].iter().any(|name| object.get(*name).is_some_and(|value| !value.is_null()));
@@ -30,14 +30,14 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
         (meta.delay, meta.deliver_at) = (None, None);
     }
     for (name, value) in &object {
-        let text = || value.as_str().ok_or_else(|| format!("{name:?} is no text"));
+        let text = || value.as_str().ok_or_else(|| format!("{name:?} is not a string"));
         let span = || duration(text()?).map_err(|problem| format!("{name:?}: {problem}"));
         match name.as_str() {
             name if OF_ITS_PLACE.contains(&name) => {}
             // Whoever has no key prints it like this.
             "key" | "id" | "subject" | "headers" | "delay" | "at" | "ttl" | "priority" if value.is_null() => {
             }
-            "body" | "body_base64" if body.is_some() => return Err("it has two bodies".into()),
+            "body" | "body_base64" if body.is_some() => return Err("the object has two bodies".into()),
             "body" | "body_base64" => body = Some(bytes(name, value)?),
             "key" | "key_base64" => meta.key = bytes(name, value)?,
             "id" => meta.id = text()?.into(),
@@ -49,18 +49,18 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
             "priority" => {
                 let priority = value.as_u64().and_then(|priority| u8::try_from(priority).ok());
                 meta.priority =
-                    priority.filter(|priority| *priority <= 9).ok_or("\"priority\" is none of 0 to 9")?;
+                    priority.filter(|priority| *priority <= 9).ok_or("\"priority\" must be 0 to 9")?;
             }
-            _ => return Err(format!("{name:?} is no field of a message; it may have {FIELDS}")),
+            _ => return Err(format!("{name:?} is not a message field; valid fields are {FIELDS}")),
         }
     }
     if meta.delay.is_some() && meta.deliver_at.is_some() {
-        return Err("it has both \"delay\" and \"at\"".into());
+        return Err("the object has both \"delay\" and \"at\"".into());
     }
     match body {
-        None => Err("it has neither \"body\" nor \"body_base64\"".into()),
+        None => Err("the object has neither \"body\" nor \"body_base64\"".into()),
         Some(body) if body.len() > BODY_BYTES_MAX => {
-            Err("its body is longer than 16 MiB, the longest there is".into())
+            Err("the body exceeds the maximum size of 16 MiB".into())
         }
         Some(value) => Ok(Message { value, meta }),
     }
@@ -114,21 +114,21 @@ mod tests {
     #[test]
     fn what_is_no_message_is_told() {
         for (line, told) in [
-            ("", "no JSON object"),
-            ("7", "no JSON object"),
-            ("{\"body\":", "no JSON object"),
+            ("", "not a JSON object"),
+            ("7", "not a JSON object"),
+            ("{\"body\":", "not a JSON object"),
             ("{}", "neither"),
-            (r#"{"body":null}"#, "\"body\" is no text"),
-            (r#"{"body":{"id":1}}"#, "\"body\" is no text"),
+            (r#"{"body":null}"#, "\"body\" is not a string"),
+            (r#"{"body":{"id":1}}"#, "\"body\" is not a string"),
             (r#"{"body":"a","body_base64":"AA=="}"#, "two bodies"),
-            (r#"{"body_base64":"?"}"#, "no Base64"),
-            (r#"{"body":"a","colour":"red"}"#, "\"colour\" is no field"),
-            (r#"{"body":"a","due_at":"2026-12-24T18:00:00Z"}"#, "\"due_at\" is no field"),
-            (r#"{"body":"a","key":7}"#, "\"key\" is no text"),
+            (r#"{"body_base64":"?"}"#, "not valid Base64"),
+            (r#"{"body":"a","colour":"red"}"#, "\"colour\" is not a message field"),
+            (r#"{"body":"a","due_at":"2026-12-24T18:00:00Z"}"#, "\"due_at\" is not a message field"),
+            (r#"{"body":"a","key":7}"#, "\"key\" is not a string"),
             (r#"{"body":"a","delay":"soon"}"#, "a number with a unit"),
             (r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#, "both"),
             (r#"{"body":"a","priority":10}"#, "0 to 9"),
-            (r#"{"body":"a","headers":["a"]}"#, "no object"),
+            (r#"{"body":"a","headers":["a"]}"#, "not an object"),
         ] {
             let problem = read(line).unwrap_err();
             assert!(problem.contains(told) && !problem.contains(" at line "), "{line}: {problem}");

@@ -72,13 +72,13 @@ impl Report {
             Format::Table => match self.published {
                 0 => {}
                 1 if self.duplicates == 1 => {
-                    print_line(&format!("position {} had it already", self.first_position))?;
+                    print_line(&format!("duplicate: already stored at position {}", self.first_position))?;
                 }
                 1 => print_line(&format!("stored at position {}", self.first_position))?,
                 n => {
                     let known = match self.duplicates {
                         0 => String::new(),
-                        known => format!(", {known} of them before"),
+                        known => format!(", {known} of them already stored earlier"),
                     };
                     print_line(&format!(
                         "{n} messages stored at positions {} to {}{known}",
@@ -108,14 +108,14 @@ impl Report {
             return "nothing was stored".into();
         }
         let mut text = match self.published {
-            1 => "1 message has its receipt".to_owned(),
-            n => format!("{n} messages have receipts"),
+            1 => "1 message was confirmed".to_owned(),
+            n => format!("{n} messages were confirmed"),
         };
         if self.complete_to > 0 {
-            text.push_str(&format!(", all lines up to {} among them", self.complete_to));
+            text.push_str(&format!(", including all lines up to {}", self.complete_to));
         }
         match self.unknown_from {
-            Some(line) => text.push_str(&format!("; from line {line} on the outcome is unknown")),
+            Some(line) => text.push_str(&format!("; the outcome is unknown from line {line} on")),
             None => text.push_str("; nothing else was stored"),
         }
         text
@@ -139,7 +139,11 @@ mod tests {
         let failure = report.end(Ok(()), Format::Table).unwrap_err();
         assert_eq!(failure.code, 4);
         assert!(failure.what.starts_with("line 3: "), "{}", failure.what);
-        assert!(failure.what.contains("2 messages have receipts, all lines up to 2"), "{}", failure.what);
-        assert!(failure.what.contains("from line 3 on the outcome is unknown"), "{}", failure.what);
+        assert!(
+            failure.what.contains("2 messages were confirmed, including all lines up to 2"),
+            "{}",
+            failure.what
+        );
+        assert!(failure.what.contains("the outcome is unknown from line 3 on"), "{}", failure.what);
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate queue create`.
+//! `quorate queue create`: creates a queue with its default subscription.
 
 use std::time::Duration;
 
@@ -16,47 +16,48 @@ use crate::units::{duration, size};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  A work queue:
+  Create a work queue:
     quorate queue create orders
-  The order of each key; what fails five times is set aside with its key:
+  Keep order per key; after five failures, park the message and its key:
     quorate queue create payments --order key --max-attempts 5 \\
       --on-exhausted park-key
-  One message after the other, and time to work on each:
+  Deliver in strict order, with a longer lease and backoff:
     quorate queue create ledger --order total --lease 1m --backoff 1s..10m
-  A log of the last week, of all that is published to these subjects:
+  Keep a one-week log of these subjects; older messages go even if unread:
     quorate queue create journal --retain for:7d --route 'orders.>'
 ")]
 pub(crate) struct Args {
-    /// 1 to 128 characters of a-z A-Z 0-9 . _ -, the first a letter or digit.
+    /// Queue name: 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or digit.
     name: String,
-    /// How long after it was due a message expires that does not say so itself; 0: never, the default.
+    /// Default message TTL, counted from when a message becomes due; 0: never expire [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     ttl: Option<Duration>,
-    /// Let messages have priorities; only with --order none.
+    /// Enable message priorities; requires --order none.
     #[arg(long)]
     priorities: bool,
-    /// Most messages that any subscription may have, 1 or more [default: no limit].
+    /// Maximum backlog of any one subscription, in messages; at least 1 [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max_length: Option<u64>,
-    /// Most bytes of messages that any subscription may have, such as 10GiB [default: no limit].
+    /// Maximum backlog of any one subscription, in bytes, such as 10GiB [default: no limit].
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<u64>,
-    /// What happens to a publish that there is no room for; needs a limit [default: reject].
+    /// Overflow policy; requires --max-length or --max-bytes [default: reject].
     #[arg(long, value_enum)]
     on_full: Option<FullArg>,
-    /// When messages leave the disk: until-done, for:7d, size:10GiB, count:1000000, latest-per-key; may be
-    /// given several times [default: until-done].
+    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be repeated.
+    /// until-done keeps a message until every subscription has finished with it. Without until-done, the
+    /// other rules (such as for:7d alone) also drop unread messages. To keep acknowledged messages for a week
+    /// and never drop unread ones, use `--retain until-done --retain for:7d` [default: until-done].
     #[arg(long, value_name = "RULE", value_parser = rule)]
     retain: Vec<Rule>,
-    /// What is published to subjects of this pattern gets into the queue, such as orders.*.created or
-    /// orders.>; may be given several times.
+    /// Route messages whose subject matches this pattern into the queue, such as orders.*.created or
+    /// orders.>; may be repeated.
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
-    /// How many bytes to keep of what becomes of its messages, 64KiB to 1GiB, for quorate trace
-    /// [default: none].
+    /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB [default: no tracing].
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
-    /// How the default subscription orders what it hands out.
+    /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
     #[command(flatten)]
@@ -101,7 +102,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             print_json(&object)
         }
         Format::Table if answer.created => print_line(&format!("created {}", queue.name)),
-        Format::Table => print_line(&format!("{} was there already, with the same settings", queue.name)),
+        Format::Table => print_line(&format!("{} already exists with the same settings", queue.name)),
     }
 }
 

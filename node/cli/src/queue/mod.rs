@@ -1,4 +1,4 @@
-//! `quorate queue create|list|show|update|purge|delete`.
+//! `quorate queue create|list|show|update|purge|delete`: manages queues.
 
 mod create;
 mod retain;
@@ -19,14 +19,14 @@ use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Create a queue. Repeating it with the same settings is no error.
+    /// Create a queue. Succeeds if it already exists with the same settings.
     Create(create::Args),
-    /// All queues, in the order of their names.
+    /// List all queues by name.
     #[command(after_help = "\
 Examples:
-  All queues, and how their subscriptions `default` are doing:
+  List the queues, with the message counts of their default subscriptions:
     quorate queue list
-  Their names, for a script:
+  Extract the names in a script:
     quorate queue list -o json | grep -oE '\"name\":\"[^\"]*'
 ")]
     List {
@@ -35,12 +35,12 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// One queue, its settings and its figures.
+    /// Show a queue's settings and statistics.
     #[command(after_help = "\
 Examples:
-  Settings and figures:
+  Show the main settings and statistics:
     quorate queue show orders
-  Every setting, also those that the table leaves out:
+  Show every setting, including those that the table omits:
     quorate queue show orders -o json
 ")]
     Show {
@@ -51,22 +51,22 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Change settings of a queue and of its default subscription; what is not named stays.
+    /// Change the settings of a queue and its default subscription; omitted options keep their values.
     Update(update::Args),
-    /// Take everything out of a queue that no consumer holds, in every subscription.
+    /// Remove all messages from every subscription of a queue, except those that consumers hold.
     #[command(after_help = "\
 Examples:
-  How much would go, then let it go:
+  Check the backlog, then purge it:
     quorate stat orders
     quorate queue purge orders
 ")]
     Purge(Named),
-    /// Delete a queue and what it holds.
+    /// Delete a queue with all its messages and subscriptions, without asking for confirmation.
     #[command(after_help = "\
 Examples:
-  Queue, messages and subscriptions:
+  Delete a queue:
     quorate queue delete orders
-  For a program:
+  Print the result as JSON:
     quorate queue delete payments -o json
 ")]
     Delete(Named),

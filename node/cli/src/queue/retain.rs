@@ -1,4 +1,4 @@
-//! `--retain`, on `queue create` and `queue update`, and how it is shown.
+//! Parses and formats the `--retain` rules of `queue create` and `queue update`.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ pub(super) enum Rule {
 
 /// Reads `until-done`, `for:7d`, `size:10GiB`, `count:1000000`, `latest-per-key`.
 pub(super) fn rule(text: &str) -> Result<Rule, String> {
-    let bad = || format!("{text:?} is none of until-done, for:7d, size:10GiB, count:1000000, latest-per-key");
+    let bad =
+        || format!("{text:?} is not one of until-done, for:7d, size:10GiB, count:1000000, latest-per-key");
     let rule = match text.split_once(':') {
         None if text == "until-done" => Rule::UntilDone,
         None if text == "latest-per-key" => Rule::LatestPerKey,
@@ -31,7 +32,7 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
     };
     match rule {
         Rule::For(Duration::ZERO) | Rule::Size(0) | Rule::Count(0) => {
-            Err(format!("{text:?} retains nothing; at least 1"))
+            Err(format!("{text:?} retains nothing; the value must be greater than 0"))
         }
         rule => Ok(rule),
     }
@@ -49,7 +50,10 @@ pub(super) fn all(rules: &[Rule]) -> Result<Retain, Failure> {
             Rule::Count(count) => retain.count.replace(count).is_some(),
         };
         if again {
-            return Err(Failure::usage("--retain names the same kind of rule twice", "name each kind once"));
+            return Err(Failure::usage(
+                "--retain has the same kind of rule twice",
+                "specify each kind only once",
+            ));
         }
     }
     Ok(retain)

@@ -1,4 +1,4 @@
-//! `quorate queue update`: what is not named stays as it is.
+//! `quorate queue update`: changes the given settings of a queue and keeps the rest.
 
 use std::time::Duration;
 
@@ -16,44 +16,46 @@ use crate::units::{duration, size};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  More time for each message, and more attempts:
+  Allow more time and more attempts per message:
     quorate queue update orders --lease 2m --max-attempts 10
-  No more than a million; publishers are refused then:
+  Reject publishes once the backlog reaches a million messages:
     quorate queue update orders --max-length 1000000 --on-full reject
-  Other routes in place of those it has:
+  Replace the queue's routes:
     quorate queue update orders --route 'orders.*.paid' --route 'bills.>'
 ")]
 pub(crate) struct Args {
     /// The queue.
     name: String,
-    /// How long after it was due a message expires that does not say so itself; 0: never. Concerns what is
-    /// published from now on.
+    /// Default message TTL, counted from when a message becomes due; 0: never expire. Applies only to
+    /// messages published from now on.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     ttl: Option<Duration>,
-    /// Whether messages may have priorities.
+    /// Enable or disable message priorities.
     #[arg(long, value_name = "BOOL")]
     priorities: Option<bool>,
-    /// Most messages that any subscription may have; 0: no limit.
+    /// Maximum backlog of any one subscription, in messages; 0: no limit.
     #[arg(long, value_name = "N")]
     max_length: Option<u64>,
-    /// Most bytes of messages that any subscription may have; 0: no limit.
+    /// Maximum backlog of any one subscription, in bytes; 0: no limit.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<u64>,
-    /// What happens to a publish that there is no room for.
+    /// Overflow policy when --max-length or --max-bytes is reached.
     #[arg(long, value_enum)]
     on_full: Option<FullArg>,
-    /// When messages leave the disk: until-done, for:7d, size:10GiB, count:1000000, latest-per-key; may be
-    /// given several times, and together they replace what was said before.
+    /// Retention rule: until-done, for:7d, size:10GiB, count:1000000 or latest-per-key; may be repeated.
+    /// Replaces the current rules, except that latest-per-key is fixed at creation. Without until-done, the
+    /// other rules (such as for:7d alone) also drop unread messages. To keep acknowledged messages for a week
+    /// and never drop unread ones, use `--retain until-done --retain for:7d`.
     #[arg(long, value_name = "RULE", value_parser = rule)]
     retain: Vec<Rule>,
-    /// What is published to subjects of this pattern gets into the queue; may be given several times, and
-    /// together they replace the routes of before.
+    /// Route messages whose subject matches this pattern into the queue; may be repeated. Replaces all
+    /// current routes.
     #[arg(long, value_name = "PATTERN")]
     route: Vec<String>,
-    /// Take all routes away.
+    /// Remove all routes.
     #[arg(long, conflicts_with = "route")]
     no_routes: bool,
-    /// How many bytes to keep of what becomes of its messages, 64KiB to 1GiB; 0: none.
+    /// Size of the message history kept for `quorate trace`, 64KiB to 1GiB; 0: no tracing.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     trace: Option<u64>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `quorate sub create`.
+//! `quorate sub create`: adds a subscription to a queue.
 
 use quorate_client::{Reason, Start};
 
@@ -12,24 +12,23 @@ use crate::units::start;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  From the first message that is stored:
+  Start at the oldest stored message:
     quorate sub create orders audit
-  Only some messages, from now on:
+  Receive only new messages with a matching subject:
     quorate sub create orders eu --filter 'orders.eu.>' --from latest
-  Those with a header, since a time:
+  Receive messages with a given header, starting at a time:
     quorate sub create orders gold --filter-header tier=gold \\
       --from 2026-01-01T00:00:00Z
 ")]
 pub(crate) struct Args {
     /// The queue.
     queue: String,
-    /// 1 to 128 characters of a-z A-Z 0-9 . _ -, the first a letter or digit.
+    /// Subscription name: 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or digit.
     name: String,
-    /// Where it begins: at the first message that is stored, after the last, at a position, at a time, or so
-    /// long ago.
+    /// Start at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
     #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", default_value = "earliest", value_parser = start)]
     from: Start,
-    /// How it orders what it hands out.
+    /// Delivery order.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
     #[command(flatten)]
@@ -62,6 +61,6 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             print_json(&object)
         }
         Format::Table if answer.created => print_line(&format!("created {} of {}", args.name, args.queue)),
-        Format::Table => print_line(&format!("{} was there already, with the same settings", args.name)),
+        Format::Table => print_line(&format!("{} already exists with the same settings", args.name)),
     }
 }

@@ -1,4 +1,4 @@
-//! Forward rules of a subscription as flags, and as they are shown.
+//! Parses and formats a subscription's `--forward` (dead-letter) rules.
 
 use quorate_client::Forward;
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ pub(super) struct Rule {
 }
 
 pub(super) fn rule(text: &str) -> Result<Rule, String> {
-    let form = || format!("a rule reads {}=QUEUE", EVENTS.join(","));
+    let form = || format!("a rule must have the form {}=QUEUE", EVENTS.join(","));
     let (events, to) = text.split_once('=').ok_or_else(form)?;
     let number = |event: &str| {
         let known = EVENTS.iter().position(|known| *known == event);
-        known.ok_or_else(|| format!("{event:?} is none of {}", EVENTS.join(", ")))
+        known.ok_or_else(|| format!("{event:?} is not one of {}", EVENTS.join(", ")))
     };
     let events = events.split(',').map(number).collect::<Result<_, _>>()?;
     Ok(Rule { events, to: Some(to.to_owned()).filter(|to| !to.is_empty()) })

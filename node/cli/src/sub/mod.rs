@@ -1,4 +1,4 @@
-//! `quorate sub create|list|show|update|delete|pause|resume|seek`.
+//! `quorate sub create|list|show|update|delete|pause|resume|seek`: manages subscriptions.
 
 mod create;
 mod forward;
@@ -19,14 +19,14 @@ use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
-    /// Add a subscription to a queue. Repeating it with the same settings is no error.
+    /// Add a subscription to a queue. Succeeds if it already exists with the same settings.
     Create(create::Args),
-    /// The subscriptions of a queue, in the order of their names.
+    /// List the subscriptions of a queue by name.
     #[command(after_help = "\
 Examples:
-  Who reads the queue, and how:
+  List the subscriptions and their backlogs:
     quorate sub list orders
-  For a program:
+  Print JSON:
     quorate sub list orders -o json
 ")]
     List {
@@ -37,12 +37,12 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// One subscription, its settings and its figures.
+    /// Show a subscription's settings and statistics.
     #[command(after_help = "\
 Examples:
-  Settings and figures:
+  Show one subscription:
     quorate sub show orders billing
-  How it gets on:
+  Watch its progress:
     quorate sub show orders billing --watch 2s
 ")]
     Show {
@@ -55,36 +55,36 @@ Examples:
         #[command(flatten)]
         options: Options,
     },
-    /// Change settings of a subscription; what is not named stays.
+    /// Change a subscription's settings; omitted options keep their values.
     Update(update::Args),
-    /// Delete a subscription and its progress, and end its consumers.
+    /// Delete a subscription and its progress, and detach its consumers.
     #[command(after_help = "\
 Examples:
-  What only it had left to do leaves the disk:
+  Delete a subscription, freeing the messages that only it still needed:
     quorate sub delete orders billing
-  For a program:
+  Print the result as JSON:
     quorate sub delete orders audit -o json
 ")]
     Delete(Named),
-    /// Hand out nothing more until `resume`; what is leased stays leased.
+    /// Pause delivery until `resume`. Consumers keep the messages they already hold.
     #[command(after_help = "\
 Examples:
-  The subscription that a plain work queue has:
+  Pause the default subscription:
     quorate sub pause orders default
-  Another one:
+  Pause another subscription:
     quorate sub pause orders billing
 ")]
     Pause(Named),
-    /// End a pause.
+    /// Resume delivery on a paused subscription.
     #[command(after_help = "\
 Examples:
-  Hand messages out again:
+  Resume the default subscription:
     quorate sub resume orders default
-  For a program:
+  Print the result as JSON:
     quorate sub resume orders billing -o json
 ")]
     Resume(Named),
-    /// Move a subscription: its leases are revoked, and it goes on there.
+    /// Move a subscription to another position, to replay or skip messages. Current leases are revoked.
     Seek(seek::Args),
 }
 

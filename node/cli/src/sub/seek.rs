@@ -1,4 +1,4 @@
-//! `quorate sub seek`.
+//! `quorate sub seek`: moves a subscription to another position in its queue.
 
 use quorate_client::Start;
 use serde_json::json;
@@ -11,9 +11,9 @@ use crate::units::start;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  Do everything again that is stored:
+  Replay all stored messages:
     quorate sub seek orders billing --to earliest
-  Go on at a position, or at a time:
+  Continue from a position, or from a time:
     quorate sub seek orders billing --to 3
     quorate sub seek orders billing --to 2026-01-01T00:00:00Z
 ")]
@@ -22,8 +22,7 @@ pub(crate) struct Args {
     queue: String,
     /// The subscription.
     name: String,
-    /// Where it goes on: at the first message that is stored, after the last, at a position, at a time, or so
-    /// long ago.
+    /// Continue at the oldest stored message, after the newest, at a position, at a time, or a duration ago.
     #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", value_parser = start)]
     to: Start,
     #[command(flatten)]
@@ -35,6 +34,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let position = subs.seek(&args.name, args.to).await?;
     match args.options.output {
         Format::Json => print_json(&json!({ "queue": args.queue, "name": args.name, "position": position })),
-        Format::Table => print_line(&format!("{} of {} goes on at {position}", args.name, args.queue)),
+        Format::Table => {
+            print_line(&format!("{} of {} continues at position {position}", args.name, args.queue))
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Settings of a subscription as flags, and as they are shown.
+//! Command-line options for subscription settings, and their text and JSON output.
 
 use std::time::Duration;
 
@@ -16,32 +16,32 @@ use crate::units::{duration, duration_range, ms};
 /// How a subscription orders what it hands out.
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum OrderArg {
-    /// Competing consumers.
+    /// No ordering guarantee; consumers compete for messages.
     None,
-    /// The order of each key; keys run in parallel.
+    /// In order per key; different keys are processed in parallel.
     Key,
-    /// One active consumer; no message overtakes an earlier one.
+    /// Strict order, with a single active consumer.
     Total,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum ExhaustedArg {
-    /// Set it aside.
+    /// Park (dead-letter) the message.
     Park,
-    /// Set it aside with whatever follows it under its key; only with --order key.
+    /// Park the message and all later messages with its key; requires --order key.
     ParkKey,
-    /// Set it aside where it stands: what follows it in its order waits.
+    /// Park the message and block the messages ordered after it.
     Block,
-    /// Let it go.
+    /// Discard the message.
     Discard,
 }
 
 /// What happens to a publish that there is no room for.
 #[derive(clap::ValueEnum, Clone, Copy)]
 pub(crate) enum FullArg {
-    /// It is refused.
+    /// Reject the publish.
     Reject,
-    /// The oldest messages make room.
+    /// Drop the oldest messages.
     DropOldest,
 }
 
@@ -62,26 +62,29 @@ impl FullArg {
 /// Settings that may be changed later.
 #[derive(clap::Args)]
 pub(crate) struct SubFlags {
-    /// Length of a lease, 100ms to 12h [default: 30s].
+    /// Lease duration (visibility timeout): time to settle a message before it is redelivered, 100ms to 12h
+    /// [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease: Option<Duration>,
-    /// Backoff of a failed message, from the first to the longest, at most 30d [default: 1s..60s].
+    /// Retry backoff range, from the first delay to the maximum, at most 30d [default: 1s..60s].
     #[arg(long, value_name = "FIRST..LAST", value_parser = duration_range)]
     backoff: Option<(Duration, Duration)>,
-    /// By how many percent a backoff may be shorter, at random, 0 to 100 [default: 20].
+    /// Shorten each backoff at random by up to this percentage, 0 to 100 [default: 20].
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     jitter: Option<u8>,
-    /// Failures after which a message is exhausted; 0: none ever is [default: 0].
+    /// Failed attempts after which a message is exhausted and --on-exhausted applies; 0: no limit
+    /// [default: 0].
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// What becomes of an exhausted message; needs --max-attempts [default: park].
+    /// Action for a message that has exhausted its attempts; requires --max-attempts [default: park].
     #[arg(long, value_enum)]
     on_exhausted: Option<ExhaustedArg>,
-    /// Consumers that may die one after the other with a message in hand before it is exhausted, 3 to 1000000
-    /// [default: 5].
+    /// Poison message limit: a message is exhausted after this many consumers in a row die while holding it,
+    /// 3 to 1000000 [default: 5].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(DEATHS_MIN)..=i64::from(DEATHS_MAX)))]
     max_deaths: Option<u32>,
-    /// Messages of one key in flight at once, to one consumer; 1 to 256, only with --order key [default: 1].
+    /// Maximum in-flight messages per key, all to the same consumer, 1 to 256; requires --order key
+    /// [default: 1].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(PER_KEY_INFLIGHT_MAX)))]
     per_key_inflight: Option<u32>,
     /// Only messages whose subject matches, such as orders.*.created or orders.> [default: all].
@@ -90,18 +93,18 @@ pub(crate) struct SubFlags {
     /// Only messages with this header; may be repeated.
     #[arg(long, value_name = "K=V", value_parser = header)]
     filter_header: Vec<(String, String)>,
-    /// Publish a copy of what is exhausted, parked by a consumer, expired or dropped to another queue, such
-    /// as exhausted,parked=dead; without a queue no longer; may be repeated [default: none].
+    /// Publish a copy to another queue when a message is exhausted, parked by a consumer, expired or dropped,
+    /// such as exhausted,parked=dead. An empty queue name removes the rule. May be repeated [default: none].
     #[arg(long, value_name = "EVENT,...=QUEUE", value_parser = forward::rule)]
     forward: Vec<Rule>,
-    /// Acknowledge messages before they are sent: at most once [default: false].
+    /// Acknowledge messages before sending them, for at-most-once delivery [default: false].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_ack: Option<bool>,
-    /// Most messages that it may have, so that a forgotten one cannot fill the disk; 0: no limit [default:
-    /// 0].
+    /// Maximum backlog in messages, so that an abandoned subscription cannot fill the disk; 0: no limit
+    /// [default: 0].
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
-    /// What happens to a publish that would make it lag further; needs --max-lag [default: reject].
+    /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].
     #[arg(long, value_enum)]
     on_lag: Option<FullArg>,
 }
@@ -109,7 +112,7 @@ pub(crate) struct SubFlags {
 fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
-        _ => Err("a header reads name=value".into()),
+        _ => Err("a header must have the form name=value".into()),
     }
 }
 

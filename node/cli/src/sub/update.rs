@@ -1,4 +1,4 @@
-//! `quorate sub update`: what is not named stays as it is.
+//! `quorate sub update`: changes the given settings of a subscription and keeps the rest.
 
 use quorate_client::Client;
 use serde_json::json;
@@ -12,14 +12,14 @@ use crate::output::{Format, print_json, print_line};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  More time for each message:
+  Allow more time per message:
     quorate sub update orders billing --lease 5m
   Discard messages that have failed five times:
     quorate sub update orders billing --max-attempts 5 \\
       --on-exhausted discard
-  No longer copy what a consumer parks to another queue:
+  Stop forwarding parked messages to another queue:
     quorate sub update orders billing --forward parked=
-  Let it fall a million messages behind, and no further:
+  Limit the backlog to a million messages, dropping the oldest:
     quorate sub update orders billing --max-lag 1000000 \\
       --on-lag drop-oldest
 ")]
