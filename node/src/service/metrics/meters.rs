@@ -1,4 +1,4 @@
-//! What is counted on the way of a message and of a call.
+//! Counters and histograms that are updated on the request path.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

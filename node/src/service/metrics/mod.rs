@@ -1,8 +1,8 @@
-//! The figures of a node, for whoever watches it. They are gathered when they are asked for; only what cannot
-//! be looked up later is counted on the way of a message.
+//! Node metrics. Most are computed at scrape time; only values that cannot be derived later are recorded on
+//! the request path.
 //!
-//! Every node tells how it is doing. What concerns the members and the queues is told by the leader alone, so
-//! that sums over the nodes are right.
+//! Every node reports its own state. Only the leader reports member and queue metrics, so sums across nodes
+//! count nothing twice.
 
 mod meters;
 mod of_node;
@@ -33,7 +33,7 @@ impl Service {
             Err(AdmitError::Unauthenticated(wrong)) => Err(wrong),
             // That is when the figures of the node matter most.
             Err(e) => {
-                tracing::debug!("the figures of the queues are missing: {e:?}");
+                tracing::debug!("failed to collect queue metrics: {e:?}");
                 Ok(samples)
             }
         }

@@ -1,4 +1,4 @@
-//! How this node is doing, and, if it leads, how the others are.
+//! Collects this node's metrics and, on the leader, those of the other members.
 
 use super::meters::US;
 use super::samples::{Samples, Value};

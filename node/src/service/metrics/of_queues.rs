@@ -1,4 +1,4 @@
-//! The queues, as the leader sees them.
+//! Collects queue and subscription metrics on the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

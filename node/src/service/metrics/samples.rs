@@ -1,4 +1,4 @@
-//! Figures, as they are gathered and kept.
+//! Metric samples, and the short-lived cache of queue metrics.
 
 use quorate_terms::histogram::Histogram;
 use tokio::sync::Mutex;
