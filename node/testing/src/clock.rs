@@ -1,4 +1,4 @@
-//! The clock of a test's cluster.
+//! A wall clock that tests can advance.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A Quorate cluster inside the tests of programs that use it: the real nodes, in the test's own process, on
-//! free ports, with a clock that the test can move.
+//! An in-process Quorate cluster for testing applications. It runs real nodes on free ports, with a clock
+//! that the test can advance.
 //!
 //! ```
 //! use std::time::Duration;
@@ -17,7 +17,7 @@
 //! producer.publish(Message::new("pay".to_owned()).delay(Duration::from_secs(24 * 3600))).await?;
 //!
 //! let mut consumer = reminders.consumer().attach().await?;
-//! cluster.advance(Duration::from_secs(24 * 3600)).await; // a day, in no time
+//! cluster.advance(Duration::from_secs(24 * 3600)).await; // returns without waiting a day
 //! let delivery = consumer.next().await.expect("it is due")?;
 //! assert_eq!(delivery.value, "pay");
 //! delivery.ack().await?;
@@ -25,7 +25,7 @@
 //! # }
 //! ```
 //!
-//! A handler that needs no cluster is called with a [`Job`](quorate_client::Job) made by hand: see
+//! To unit-test a handler without a cluster, build a [`Job`](quorate_client::Job) with
 //! [`Job::by_hand`](quorate_client::Job::by_hand).
 #![warn(missing_docs)]
 
@@ -54,9 +54,10 @@ const MAP_BYTES_MAX: u64 = 8 << 30;
 /// that waits for it; but nobody needs what it would save.
 const END: Duration = Duration::from_millis(100);
 
-/// A cluster with an end: when it is dropped, its nodes stop and their data is removed.
+/// A temporary cluster. Dropping it stops its nodes and deletes their data.
 ///
-/// Its nodes run on threads of their own, so a test may block, pause its time, or run on a single thread.
+/// The nodes run on their own threads, so a test may block, pause Tokio's time or use a single-threaded
+/// runtime.
 pub struct TestCluster {
     endpoints: Vec<String>,
     clock: Arc<Movable>,
@@ -72,26 +73,26 @@ struct Running {
 }
 
 impl TestCluster {
-    /// Starts one node, and returns when it takes requests.
+    /// Starts a single-node cluster and waits until it accepts requests.
     ///
     /// # Panics
-    /// If the system has no port, no thread, or no room below its directory for temporary files.
+    /// If ports, threads or space in the temporary directory are unavailable.
     pub async fn start() -> Self {
         Self::of(1).await
     }
 
-    /// Starts a cluster of so many nodes, 1 to 9: for a test of what happens when the leader moves
-    /// ([`Cluster::transfer_leader`](quorate_client::Cluster::transfer_leader)).
+    /// Starts a cluster of 1 to 9 nodes. Use several nodes to test leader changes with
+    /// [`Cluster::transfer_leader`](quorate_client::Cluster::transfer_leader).
     ///
     /// # Panics
-    /// As [`TestCluster::start`].
+    /// If `nodes` is not between 1 and 9, and in the same cases as [`TestCluster::start`].
     pub async fn of(nodes: usize) -> Self {
-        assert!((1..=9).contains(&nodes), "a cluster for tests has 1 to 9 nodes");
-        let data = tempfile::tempdir().expect("a directory for the data of a test");
-        let runtime = runtime().expect("threads for the nodes of a test");
+        assert!((1..=9).contains(&nodes), "a test cluster must have 1 to 9 nodes");
+        let data = tempfile::tempdir().expect("failed to create a temporary data directory");
+        let runtime = runtime().expect("failed to start the test cluster's runtime");
         let clock = Arc::new(Movable::default());
         let starting = runtime.spawn(start(nodes, data.path().to_owned(), clock.clone()));
-        let nodes = starting.await.expect("the start did not panic").expect("the nodes start");
+        let nodes = starting.await.expect("node startup panicked").expect("failed to start the nodes");
         Self {
             endpoints: nodes.iter().map(|node| format!("http://{}", node.client_addr())).collect(),
             clock,
@@ -100,29 +101,28 @@ impl TestCluster {
         }
     }
 
-    /// Where its nodes take requests, such as `http://127.0.0.1:40123`. With commas between them they are
-    /// what `QUORATE_ENDPOINT` names.
+    /// Returns the nodes' client URLs, such as `http://127.0.0.1:40123`. Join them with commas to set
+    /// `QUORATE_ENDPOINT`.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }
 
-    /// A client of it.
+    /// Returns a new client for this cluster.
     ///
     /// # Panics
-    /// Never: the endpoints are lawful.
+    /// Never: the endpoints are always valid.
     pub fn client(&self) -> Client {
-        Client::builder().endpoints(self.endpoints.clone()).build().expect("the endpoints are lawful")
+        Client::builder().endpoints(self.endpoints.clone()).build().expect("the endpoints are valid")
     }
 
-    /// What time it is by the cluster's clock: that of the system, and what [`TestCluster::advance`] has
-    /// moved it by.
+    /// Returns the cluster's current time: the system time plus all [`TestCluster::advance`] offsets.
     pub fn now(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.clock.now_ms())
     }
 
-    /// Moves the cluster's clock forward, and returns when the cluster knows: delayed and retried messages,
-    /// leases, sessions and expiry are due as if so much time had passed, and schedules publish. A message
-    /// that a handler holds is lost to it if its lease is shorter.
+    /// Advances the cluster's clock and waits until the cluster has applied the new time. Delays, retries,
+    /// leases, sessions, expiry and schedules behave as if that much time had passed. A handler loses its
+    /// lease on a message if the lease ends within `by`.
     ///
     /// # Panics
     /// If the cluster has no leader for 10 s.
@@ -139,7 +139,7 @@ impl TestCluster {
             });
             told.await.is_ok()
         });
-        assert!(told.await.unwrap_or(false), "the cluster has no leader");
+        assert!(told.await.unwrap_or(false), "the test cluster had no leader for 10 s");
     }
 }
 
@@ -189,7 +189,7 @@ async fn start(count: usize, dir: std::path::PathBuf, clock: Arc<Movable>) -> Re
         clock,
         transport: Arc::new(ports),
         // The process is the test's: a store that fails fails the calls that need it.
-        on_fatal: Arc::new(|error| eprintln!("the store of a test's cluster failed: {error}")),
+        on_fatal: Arc::new(|error| eprintln!("test cluster storage failed: {error}")),
         ..Components::system()
     };
     let starting = configs.into_iter().map(|mut config| {
