@@ -1,4 +1,5 @@
-//! The wall clock, as a trait: one of the two places that touch the system's sources of nondeterminism.
+//! The wall clock, behind a trait so that tests and the simulator can replace it. This module and `random`
+//! are the only ones that read the system's time and randomness.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What is not deterministic, in one place: a simulation gives in other parts.
+//! A node's nondeterministic dependencies, such as clock, randomness, network and disk. The simulator
+//! substitutes its own.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The settings of a node: plain data, checked once.
+//! Node configuration and its validation.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -143,17 +143,17 @@ impl Config {
     pub fn check(&self) -> Result<(), Invalid> {
         let invalid = |key, problem: &str| Err(Invalid { key, problem: problem.into() });
         if self.name.is_empty() || self.name.len() > NODE_NAME_BYTES_MAX {
-            return invalid("name", &format!("must have 1 to {NODE_NAME_BYTES_MAX} bytes"));
+            return invalid("name", &format!("must be 1 to {NODE_NAME_BYTES_MAX} bytes long"));
         }
         if !quorate_terms::names::is_name(&self.name) {
             let problem = format!(
-                "{:?} has more than a-z A-Z 0-9 . _ -, or does not begin with one of the first",
+                "{:?} must contain only a-z A-Z 0-9 . _ - and start with a letter or digit",
                 self.name
             );
             return invalid("name", &problem);
         }
         if self.data_dir.as_os_str().is_empty() {
-            return invalid("data-dir", "is empty: name a directory");
+            return invalid("data-dir", "must not be empty");
         }
         let addresses = [
             ("client-addr", &self.client_addr),
@@ -178,8 +178,7 @@ impl Config {
             }
         }
         if !self.bootstrap.is_empty() && !self.is_a_first_member() && self.join.is_empty() {
-            let problem =
-                format!("does not name this node, {:?}; with --join it joins those who are", self.name);
+            let problem = format!("does not list this node, {:?}; add it, or use --join", self.name);
             return invalid("bootstrap", &problem);
         }
         let advertised = [
@@ -189,7 +188,7 @@ impl Config {
         for (key, addr) in advertised {
             let is_reached = |(host, port)| port != 0 && !is_wildcard(host);
             if let Some(addr) = addr.as_ref().filter(|addr| !split_addr(addr).is_some_and(is_reached)) {
-                return invalid(key, &format!("{addr:?} is no host:port that others could reach"));
+                return invalid(key, &format!("{addr:?} is not a host:port that others can connect to"));
             }
         }
         for addr in &self.join {
@@ -200,12 +199,12 @@ impl Config {
         self.check_sizes()?;
         let joins = !self.join.is_empty() || self.rejoin;
         if joins && self.advertised_peer_addr(1).is_none() {
-            let problem =
-                "the other nodes cannot reach a wildcard: name the host that they reach, or give --bootstrap";
+            let problem = "other nodes cannot connect to a wildcard address; use a specific host, or set \
+                 --advertise-peer-addr";
             return invalid("peer-addr", problem);
         }
         if self.rejoin && self.seeds().is_empty() {
-            return invalid("rejoin", "needs --bootstrap or --join, to know whom to ask");
+            return invalid("rejoin", "requires --bootstrap or --join with another node's address");
         }
         self.check_exposure(&addresses)
     }
@@ -218,8 +217,9 @@ impl Config {
         match addresses.iter().find(|(_, addr)| is_outside(addr)) {
             Some((key, addr)) if !is_closed && !self.insecure => {
                 let problem = format!(
-                    "others reach {addr}, and everybody could connect: give --tls-cert, --tls-key, --tls-peer-ca, and \
-                     --first-token-file or --tls-client-ca, or --insecure in a network that only trusted programs reach"
+                    "refusing to listen on non-loopback address {addr} without TLS and authentication; set \
+                     --tls-cert, --tls-key, --tls-peer-ca and either --first-token-file or --tls-client-ca, \
+                     or use --insecure on a trusted network"
                 );
                 Err(Invalid { key, problem })
             }
@@ -232,27 +232,24 @@ impl Config {
         let mib = |bytes: u64| format!("{}MiB", bytes >> 20);
         if !(MAP_BYTES_MIN..=MAP_BYTES_MAX).contains(&self.map_bytes_max) {
             let (least, most) = (mib(MAP_BYTES_MIN), MAP_BYTES_MAX >> 30);
-            return invalid(
-                "map-bytes-max",
-                format!("must be from {least} to {most}GiB: the log and the state need pages to work with"),
-            );
+            return invalid("map-bytes-max", format!("must be from {least} to {most}GiB"));
         }
         if self.disk_reserve_bytes < DISK_RESERVE_BYTES_MIN {
             let least = mib(DISK_RESERVE_BYTES_MIN);
             return invalid(
                 "disk-reserve",
-                format!("must be at least {least}: what makes room needs some itself"),
+                format!("must be at least {least}: acks and deletes also need disk space"),
             );
         }
         // The longest row has to arrive before its receiver gives up.
         if (1..1 << 20).contains(&self.raft.snapshot_bytes_per_second) {
-            return invalid("snapshot-rate", "must be 1MiB or more, or 0 for no limit".into());
+            return invalid("snapshot-rate", "must be at least 1MiB, or 0 for no limit".into());
         }
         if self.raft.log_stall_after < LOG_STALL_AFTER_MIN {
             let least = LOG_STALL_AFTER_MIN.as_millis();
             return invalid(
                 "log-stall-after",
-                format!("must be at least {least}ms: a healthy disk takes its time, too"),
+                format!("must be at least {least}ms, or normal disk writes would count as stalls"),
             );
         }
         let (heartbeat_ms, least_ms) = (self.raft.heartbeat_ms, self.raft.election_ms_min);
@@ -262,7 +259,7 @@ impl Config {
         }
         if heartbeat_ms == quorate_raft::Settings::default().heartbeat_ms && heartbeat_ms >= least_ms {
             let problem = format!(
-                "must be more than twice the heartbeat, {heartbeat_ms}ms: raise it, or give --heartbeat, too"
+                "must be more than twice the heartbeat ({heartbeat_ms}ms); raise it, or lower --heartbeat"
             );
             return invalid("election-timeout", problem);
         }
@@ -270,7 +267,8 @@ impl Config {
             return invalid(
                 "heartbeat",
                 format!(
-                    "must be more than 0 and less than half of election-timeout, {least_ms}ms: got {heartbeat_ms}ms"
+                    "must be more than 0 and less than {least_ms}ms (half of election-timeout), got \
+                     {heartbeat_ms}ms"
                 ),
             );
         }
@@ -287,8 +285,8 @@ impl Config {
         }
         let (reserve, total) = (self.disk_reserve_bytes >> 20, volume.total_bytes >> 20);
         let problem = format!(
-            "is {reserve}MiB, and the disk of the data directory has {total}MiB in all: nothing could ever be published. \
-             Give less, or a larger disk"
+            "is {reserve}MiB, but the data directory's disk is only {total}MiB, so every publish would be \
+             rejected; lower the reserve or use a larger disk"
         );
         Err(Invalid { key: "disk-reserve", problem })
     }
@@ -306,7 +304,7 @@ impl Config {
         match &self.advertise_peer_addr {
             Some(addr) if !is_listed(addr) => Err(Invalid {
                 key: "advertise-peer-addr",
-                problem: format!("{addr} is not what bootstrap has for this node"),
+                problem: format!("{addr} does not match this node's address in --bootstrap"),
             }),
             Some(_) => Ok(()),
             None => self.check_founding_port(),
@@ -321,8 +319,8 @@ impl Config {
             Some((_, listed)) if ![0, port(listed)].contains(&port(&self.peer_addr)) => Err(Invalid {
                 key: "peer-addr",
                 problem: format!(
-                    "{} has another port than {listed}, which bootstrap has for this node; give \
-                     --advertise-peer-addr if others reach it there",
+                    "the port of {} differs from this node's --bootstrap address {listed}; set \
+                     --advertise-peer-addr if other nodes reach it at that address",
                     self.peer_addr
                 ),
             }),
@@ -396,7 +394,10 @@ fn apart(addresses: &[(&'static str, &String)]) -> Result<(), Invalid> {
             split_addr(other.1).is_some_and(|(other, of)| of == port && overlap(host, other))
         };
         if let Some((other, _)) = addresses[..nth].iter().find(is_same) {
-            return Err(Invalid { key, problem: format!("{addr} is the address of {other}, too") });
+            return Err(Invalid {
+                key,
+                problem: format!("{addr} conflicts with {other}; use a different port"),
+            });
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! What a node asks of its disk: how large things may get there, and that it stays where it is.
+//! Derives storage limits from the configuration, refreshes free-space statistics, and stops the node if its
+//! data directory disappears.
 
 use std::time::Duration;
 

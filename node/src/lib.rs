@@ -1,17 +1,20 @@
-//! The Quorate server. `node/cli` has the command that starts it.
+//! The Quorate server. The command that starts it is in `node/cli`.
 //!
 //! ```text
-//! client ──▶ edge/ ──▶ service/ ──▶ shards/proposal/ ──▶ quorate-raft ──▶ quorate-storage: log (LMDB, fsync)
+//! client ──▶ edge/ ──▶ service/ ──▶ shards/proposal/ ──▶ quorate-raft ──▶ quorate-storage: log segment files
 //!   ▲        gRPC      admit        batch                openraft         │ committed
 //!   │                                                                     ▼
 //!   └─ edge/ ◀─ service/ ◀─ shards/delivery/ ◀─ effects ─ state machine ─ quorate-machine: apply() ──▶ state
 //! ```
 //!
-//! A message's way in: an edge parses it, [`service`] admits it, [`shards::proposal`] packs it into an entry,
-//! `quorate-raft` replicates the entry and applies it. Its way out: the machine assigns it to a consumer,
-//! [`shards::delivery`] carries the news to the consumer's stream, [`service`] reads the body, and the edge
-//! sends it. [`node`] is the only place that puts the parts together; what is not deterministic stands behind
-//! [`clock`], [`random`], the transport and the disk runner.
+//! Publish path: a protocol front end (`edge`) decodes the request, [`service`] authenticates and validates
+//! it, [`shards::proposal`] batches it into a log entry, and `quorate-raft` replicates and applies the entry.
+//!
+//! Delivery path: the state machine assigns the message to a consumer, [`shards::delivery`] notifies the
+//! consumer's stream, [`service`] reads the body, and the front end sends it.
+//!
+//! [`node`] wires the components together. All nondeterminism is behind [`clock`], [`random`], the transport
+//! and the disk runner.
 
 pub mod backups;
 pub mod clock;

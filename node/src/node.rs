@@ -1,4 +1,4 @@
-//! One node: the only place that puts the parts together, and takes them apart in order.
+//! Node startup and shutdown: wires the components together and stops them in order.
 
 use std::io;
 use std::sync::Arc;
@@ -182,14 +182,14 @@ impl Node {
         self.shard.state().stop_waiting_for_space();
         for task in self.servers.into_iter().chain(self.tasks) {
             if let Err(e) = task.await {
-                tracing::error!("a task had failed: {e}");
+                tracing::error!("background task failed: {e}");
             }
         }
         self.service.join().await;
         self.peer_api.clear();
         self.shard.replica.shutdown().await;
         if let Err(e) = self.shard.state().clone().close().await {
-            tracing::warn!("the state was not flushed at the end: {e}"); // the log has it all
+            tracing::warn!("failed to flush the state at shutdown, will replay the log on restart: {e}");
         }
         self.log.close().await;
     }
@@ -333,12 +333,12 @@ async fn resolve_identity(
         true => Founding::Late,
         false => {
             config.check_founding()?;
-            tracing::info!("waiting for the other nodes of --bootstrap");
+            tracing::info!("waiting for the other --bootstrap nodes");
             formation.decide(adoptions).await?
         }
     };
     if let (Founding::Found, Some(backup)) = (&founding, &parts.first_backup) {
-        tracing::info!("all nodes of --bootstrap are new: the cluster is made from the backup");
+        tracing::info!("all --bootstrap nodes are new: restoring the cluster from the backup");
         let restored =
             offline::restore_into(dir, formation.incarnation, config, parts, backup(), None).await?;
         return Ok(restored.identity);
@@ -346,8 +346,8 @@ async fn resolve_identity(
     let TakenIn { cluster_id, node_id, joined_at } = match founding {
         Founding::Found => TakenIn { cluster_id: parts.random.id(), node_id: 1, joined_at: 0 },
         Founding::Adopted { .. } if parts.first_backup.is_some() => {
-            let problem = "the first node of --bootstrap founds an empty cluster: start all nodes with empty \
-                           directories and --restore-from";
+            let problem = "cannot restore: the first --bootstrap node is creating an empty cluster; \
+                           start all nodes with empty data directories and --restore-from";
             return Err(StartError::Restore(problem.into()));
         }
         Founding::Adopted { cluster_id, node_id } => TakenIn { cluster_id, node_id, joined_at: 0 },
@@ -373,7 +373,7 @@ async fn join(
     started: &Started,
     incarnation: [u8; 16],
 ) -> Result<TakenIn, StartError> {
-    tracing::info!("asking to be taken in as a new member");
+    tracing::info!("requesting to join the cluster as a new member");
     let Place { peer_addr, client_addr } = started.place.clone();
     let joiner = Joiner {
         name: config.name.clone(),

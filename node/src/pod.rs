@@ -1,8 +1,8 @@
-//! A removed member whose volume was kept.
+//! Decides whether a removed member may rejoin when Kubernetes has kept its volume.
 //!
-//! A node that learns that it was removed ends. In Kubernetes its container starts again, and must not come
-//! back: its pod may be about to be taken away. A pod that was created afterwards is another matter: somebody
-//! wants the node again. So a node notes in which pod it is a member.
+//! A node exits when it learns that it was removed. Kubernetes then restarts the container, but the node must
+//! not rejoin, because its pod may be about to be deleted. A newly created pod means that the node is wanted
+//! again. To distinguish the two cases, a member records its pod UID in the data directory.
 
 use quorate_storage::{DataDir, Error};
 
@@ -19,13 +19,13 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
         return Ok(false);
     }
     DataDir::discard(&config.data_dir)?;
-    tracing::info!("this node was removed while it ran in another pod: it joins again as a new member");
+    tracing::info!("this node was removed while running in a previous pod; rejoining as a new member");
     Ok(true)
 }
 
 /// Notes that the node is a member in its pod.
 pub(crate) fn note(dir: &DataDir, uid: Option<&str>) {
     if let Some(Err(e)) = uid.map(|uid| dir.note_pod(uid)) {
-        tracing::warn!("the pod was not noted: {e}"); // if the node is removed, it comes back
+        tracing::warn!("failed to record the pod UID: {e}"); // if the node is removed, it comes back
     }
 }

@@ -1,4 +1,4 @@
-//! Randomness, as a trait: the other place that touches the system's sources of nondeterminism.
+//! Random id generation, behind a trait so that the simulator can make it deterministic.
 
 /// Draws the ids that must not repeat.
 pub trait Random: Send + Sync + 'static {

@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Errors that prevent a node from starting.
 
 use std::io;
 
@@ -29,13 +29,11 @@ pub enum StartError {
     },
     /// There is neither data nor anybody to ask.
     #[error(
-        "the data directory is new: name the first members with --bootstrap, or members to join with --join"
+        "the data directory is not initialized: use --bootstrap to create a cluster, or --join to join one"
     )]
     NoCluster,
     /// The data cannot be used, and was set aside as asked.
-    #[error(
-        "{problem} The data was set aside in {aside}: start the node again, and it joins as a new member"
-    )]
+    #[error("{problem} The data was moved to {aside}; restart the node to rejoin as a new member")]
     SetAside {
         /// What is wrong with it.
         problem: String,
@@ -43,7 +41,7 @@ pub enum StartError {
         aside: String,
     },
     /// The data directory belongs to a node of another name.
-    #[error("the data directory belongs to the node {found:?}, not {name:?}")]
+    #[error("the data directory belongs to node {found:?}, not {name:?}")]
     OtherName {
         /// Whose it is.
         found: String,
@@ -63,6 +61,6 @@ pub enum StartError {
     #[error("{0}")]
     Restore(String),
     /// A service cannot be built.
-    #[error("the client API cannot be served: {0}")]
+    #[error("failed to start the client API: {0}")]
     Service(String),
 }

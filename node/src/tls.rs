@@ -1,4 +1,5 @@
-//! TLS over any transport: each port of a node with its own rule of who may connect.
+//! Adds TLS to a node's transports, with separate certificate requirements for the client, peer and HTTP
+//! ports.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,7 +38,10 @@ impl Ports {
             return Ok(Self { clients: transport.clone(), http: transport.clone(), peers: transport });
         };
         if names::expires(&tls.identity.cert).is_ok_and(|at| at.saturating_mul(1000) < now_ms) {
-            tracing::error!("{} has expired: nobody will connect", tls.identity.cert.display());
+            tracing::error!(
+                "TLS certificate {} has expired; connections will fail",
+                tls.identity.cert.display()
+            );
         }
         let wrong = |key| move |e: quorate_tls::Error| Invalid { key, problem: e.to_string() };
         let cluster = cluster_of(config, tls)?;
@@ -76,7 +80,9 @@ fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
         None => {
             let needed = names::of_node("CLUSTER", &config.name);
             let path = tls.identity.cert.display();
-            Err(wrong(format!("{path} does not name this node: it needs the URI {needed}, and has {uris:?}")))
+            Err(wrong(format!(
+                "{path} does not identify this node: expected URI SAN {needed}, found {uris:?}"
+            )))
         }
     }
 }
@@ -160,7 +166,7 @@ impl Handshakes {
         if self.told.is_none_or(|told| told.elapsed() >= TELL_INTERVAL) {
             self.told = Some(Instant::now());
             let failed = std::mem::take(&mut self.failed);
-            tracing::warn!(failed, "a connection was refused: {why}");
+            tracing::warn!(failed, "TLS handshake failed: {why}");
         }
     }
 }

@@ -1,10 +1,12 @@
-//! A member that was removed gets no word from the leader any more, so it asks: now and then, one member
-//! after the other.
+//! Polls other members to detect this node's removal and to exchange changed addresses.
 //!
-//! One that came back under other addresses is not found by the others, and neither are they if they moved
-//! while it was away. A node that hears no leader, or whose addresses are not those in the membership, asks
-//! all members, again and again: whoever is asked learns where it is. If all have moved, they find each other
-//! by the addresses that they were started with, and by those that others have learnt.
+//! The leader stops contacting a removed member, so every non-leader periodically asks one member, in
+//! rotation, whether it is still in the cluster.
+//!
+//! A node that restarts with new addresses is unreachable for the others, and they may have moved too. A node
+//! that has no contact with a leader, or whose addresses differ from those in the membership, therefore polls
+//! all members repeatedly, and each poll carries its current addresses. If all nodes have moved, they find
+//! each other through their seed addresses and the addresses that other members have learned.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,7 +61,11 @@ impl Ask {
         });
         for (addr, account) in join_all(asked).await.into_iter().flatten() {
             if account.removed {
-                tracing::error!("{addr} says that {} (id {}) is no member any more", me.name, me.node_id);
+                tracing::error!(
+                    "{addr} reports that this node, {} (id {}), was removed",
+                    me.name,
+                    me.node_id
+                );
                 return replica.end_as_removed();
             }
             replica.claim(account.node_id, &account.incarnation, account.place);

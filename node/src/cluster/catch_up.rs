@@ -1,4 +1,5 @@
-//! A node that was away has to catch up before another one may be taken down.
+//! Waits for a restarted or new node to catch up with the leader. Until then it is not ready, and it is not
+//! safe to stop another node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! What members say of themselves stands in the membership: where they are, and which versions they read.
+//! Records each member's addresses and supported format versions in the Raft membership.
 //!
-//! Both may change with a restart, under the same data. The leader hears of it when it begins to replicate to
-//! the member, or when the member tells everybody (`ask`), and writes it down. A member that is elsewhere is
-//! looked for first: until it answers there, nothing changes.
+//! Both can change when a node restarts on the same data. The leader learns of a change when it starts
+//! replicating to the member, or when the member polls the others (`ask`). A new address is accepted only
+//! after the member has responded on it.
 
 use futures::future::join_all;
 use quorate_raft::types::Peer;
@@ -30,7 +30,7 @@ impl Parts {
         for (id, place, found) in join_all(asked).await {
             if let Some(name) = found {
                 let (peers, clients) = (&place.peer_addr, &place.client_addr);
-                tracing::info!("{name} (id {id}) has moved: peers reach it at {peers}, clients at {clients}");
+                tracing::info!("{name} (id {id}) has moved: peer address {peers}, client address {clients}");
                 self.replica.found(id, place);
             }
         }
@@ -57,10 +57,10 @@ impl Parts {
         }
         for Member { id, peer } in &others {
             let (name, addr, versions) = (&peer.name, &peer.peer_addr, peer.versions);
-            tracing::info!("{name} (id {id}) is at {addr} and reads {versions} from now on");
+            tracing::info!("updating member {name} (id {id}): address {addr}, supports {versions}");
         }
         if let Err(e) = self.replica.describe(others, membership).await {
-            tracing::info!("what members say of themselves is not written down yet: {e}");
+            tracing::info!("failed to record member addresses and versions, will retry: {e}");
         }
         true
     }

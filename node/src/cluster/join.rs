@@ -1,4 +1,4 @@
-//! Taking a new member in, without a vote at first.
+//! Handles join requests: validates a new node and adds it as a learner (a non-voting member).
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,8 @@ impl Parts {
         for Member { id, peer } in membership.named(&new.name) {
             if self.is_there(peer).await {
                 return Ok(Err(NotJoined::Refused(format!(
-                    "{} is a member (id {id}) and answers at {}: two nodes cannot have one name",
+                    "node name {} is already in use by a running member (id {id}) at {}; choose a different \
+                     name",
                     peer.name, peer.peer_addr
                 ))));
             }
@@ -67,7 +68,7 @@ impl Parts {
         if let Some(unfit) = self.unfit(&new) {
             return Ok(Err(unfit));
         }
-        tracing::info!("{} at {} is a new member with id {id}", new.name, new.peer_addr);
+        tracing::info!("adding {} at {} as a new member with id {id}", new.name, new.peer_addr);
         let joined_at = self.replica.add_learner(Member { id, peer: new }, gone, &membership).await?;
         Ok(Ok(Joined::Member { id, joined_at }))
     }
@@ -78,9 +79,9 @@ impl Parts {
         if new.versions.read(active) {
             return None;
         }
-        let why = format!("it reads {}, and the cluster is at version {active}", new.versions);
-        tracing::warn!("{} at {} is not taken in: {why}", new.name, new.peer_addr);
-        Some(NotJoined::Refused(format!("{why}: run a program that reads it")))
+        let why = format!("the node supports {}, but the cluster is at version {active}", new.versions);
+        tracing::warn!("rejected join request from {} at {}: {why}", new.name, new.peer_addr);
+        Some(NotJoined::Refused(format!("{why}; run a release that supports the cluster's version")))
     }
 
     /// Whether the node runs now, with its data.
@@ -94,11 +95,14 @@ impl Parts {
         let (name, addr) = (&new.name, &new.peer_addr);
         let answer = peers::ask(&self.transport, &self.me, addr).await;
         let account = answer
-            .map_err(|problem| format!("{name} does not answer at {addr}: {problem}; check --peer-addr"))?;
+            .map_err(|problem| format!("{name} is unreachable at {addr}: {problem}; check --peer-addr"))?;
         if account.incarnation == new.incarnation[..] && account.name == *name {
             return Ok(());
         }
-        Err(format!("at {addr} answers {:?}, not {name:?}: check --peer-addr", account.name))
+        Err(format!(
+            "the node at {addr} is {:?}, not the joining node {name:?}; check --peer-addr",
+            account.name
+        ))
     }
 
     async fn next_id(&self, membership: &Membership) -> Result<u64, NotChanged> {
@@ -112,7 +116,7 @@ impl Parts {
     pub(super) async fn give_ids(&self, above: u64, count: u64) -> Result<u64, NotChanged> {
         match self.proposer.propose(Op::GiveNodeIds(GiveNodeIds { above, count })).await {
             Ok(Ok(Reply::NodeIdsGiven(id))) => Ok(id),
-            Ok(Ok(_)) => Err(NotChanged::Busy("the machine's reply was of another kind".into())),
+            Ok(Ok(_)) => Err(NotChanged::Busy("unexpected reply type from the state machine".into())),
             Ok(Err(refusal)) => Err(NotChanged::Busy(refusal.to_string())),
             Err(e) => Err(not_changed(e)),
         }
@@ -121,10 +125,10 @@ impl Parts {
 
 fn check(new: &Peer) -> Result<(), NotJoined> {
     if new.name.is_empty() || new.name.len() > NODE_NAME_BYTES_MAX {
-        return Err(NotJoined::Refused(format!("a name must have 1 to {NODE_NAME_BYTES_MAX} bytes")));
+        return Err(NotJoined::Refused(format!("a node name must be 1 to {NODE_NAME_BYTES_MAX} bytes long")));
     }
     match [&new.peer_addr, &new.client_addr].into_iter().find(|addr| !is_reached_at(addr)) {
-        Some(addr) => Err(NotJoined::Refused(format!("{addr:?} is not host:port"))),
+        Some(addr) => Err(NotJoined::Refused(format!("invalid address {addr:?}: expected host:port"))),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Where changes of the members are asked for, and why one is not done.
+//! The handle for requesting member removals and version upgrades, and their error types.
 
 use quorate_machine::Versions;
 use quorate_raft::NotChanged;
@@ -47,15 +47,13 @@ pub struct Raise {
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum RemoveError {
     /// There is no such member.
-    #[error("there is no member {0:?}")]
+    #[error("member {0:?} not found")]
     UnknownMember(String),
     /// It is the only voter.
-    #[error("{0} is the only member that votes")]
+    #[error("cannot remove {0}: it is the only voting member")]
     Last(String),
     /// Without it, too few of the others answer.
-    #[error(
-        "without {name} there is no majority: only {answering} of the {rest} other voters can be reached"
-    )]
+    #[error("removing {name} would lose quorum: only {answering} of the {rest} other voters can be reached")]
     QuorumAtRisk {
         /// The member.
         name: String,
@@ -65,7 +63,7 @@ pub enum RemoveError {
         answering: usize,
     },
     /// Too many changes wait for their turn.
-    #[error("other changes of the members are waiting")]
+    #[error("too many membership changes are pending")]
     Overloaded,
     /// It was not done, or not for certain.
     #[error(transparent)]
@@ -76,7 +74,7 @@ pub enum RemoveError {
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum RaiseError {
     /// A member's program cannot read it.
-    #[error("{name} (id {id}) reads {versions}, not version {to}")]
+    #[error("{name} (id {id}) supports {versions}, not version {to}")]
     NotRead {
         /// The member.
         name: String,
@@ -88,7 +86,7 @@ pub enum RaiseError {
         to: u32,
     },
     /// A member does not say what it reads.
-    #[error("{name} (id {id}) does not say which versions it reads: {problem}")]
+    #[error("failed to get the supported versions of {name} (id {id}): {problem}")]
     Silent {
         /// The member.
         name: String,
@@ -98,7 +96,7 @@ pub enum RaiseError {
         problem: String,
     },
     /// Too many changes wait for their turn.
-    #[error("other changes of the members are waiting")]
+    #[error("too many membership changes are pending")]
     Overloaded,
     /// It was not done, or not for certain.
     #[error(transparent)]

@@ -1,11 +1,10 @@
-//! The members, and changing them: one change after the other, in one task, on the leader.
+//! Cluster membership. A single task on the leader applies changes one at a time.
 //!
-//! What is to be done next follows from the membership alone, so whoever leads goes on where a dead leader
-//! stopped: a change of voters that was left half done is finished, a new member that has caught up gets its
-//! vote (`promote`), other addresses and another program of a member are written down (`describe`). New
-//! members (`join`), removals (`remove`) and raises of the active version (`versions`) come in between, one
-//! at a time. A node that does not lead asks the others now and then whether it is still a member (`ask`),
-//! and one that was away says when it is up to date (`catch_up`).
+//! The next step is derived from the membership alone, so a new leader resumes where a failed one stopped: it
+//! completes an interrupted voter change, promotes learners that have caught up (`promote`), and records
+//! changed addresses and versions (`describe`). Between these steps it handles joins (`join`), removals
+//! (`remove`) and upgrades of the active version (`versions`). Other nodes periodically check that they are
+//! still members (`ask`), and a restarted node reports when it has caught up (`catch_up`).
 
 mod ask;
 mod catch_up;

@@ -1,4 +1,4 @@
-//! What changes of the members are made with, and where they begin.
+//! Dependencies of the membership task, and helpers shared by all membership changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl Parts {
     pub(super) async fn settled(&self) -> Result<Membership, NotChanged> {
         let membership = self.replica.membership();
         if !membership.committed {
-            return Err(NotChanged::Busy("the change before this one is not done".into()));
+            return Err(NotChanged::Busy("the previous membership change is still in progress".into()));
         }
         if !membership.is_joint() {
             return Ok(membership);

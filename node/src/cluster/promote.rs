@@ -1,5 +1,7 @@
-//! Giving a new member its vote when it has caught up, in rounds (Ongaro's thesis, 4.2.1): in each it is sent
-//! what the log had at the round's beginning. When a round was short, so is what the cluster would wait for.
+//! Promotes a learner to voter once it has caught up.
+//!
+//! Catch-up is measured in rounds (Ongaro's Raft thesis, section 4.2.1). Each round replicates the log as it
+//! was when the round started. A short round means that the promotion will not delay commits for long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,16 +62,16 @@ impl Rounds {
                 return;
             }
             if parts.settled().await.is_ok() {
-                tracing::info!("a change of members is finished that was left half done");
+                tracing::info!("completed an interrupted membership change");
             }
             return;
         }
         let leftovers = membership.leftovers();
         if membership.committed && !leftovers.is_empty() {
             match parts.replica.drop_learners(leftovers.clone(), &membership).await {
-                Ok(()) => tracing::info!("{leftovers:?} are members no more: later ones have their names"),
+                Ok(()) => tracing::info!("removed learners {leftovers:?}: replaced by newer members"),
                 Err(e) => {
-                    tracing::info!("{leftovers:?}, whose names later ones have, are members still: {e}")
+                    tracing::info!("failed to remove replaced learners {leftovers:?}: {e}")
                 }
             }
             return;
@@ -96,9 +98,9 @@ impl Parts {
         voters.retain(|voter| planted(Bug::FormerKeepsItsVote) || !former.contains(voter));
         voters.insert(id);
         match self.replica.change_voters(voters, without_vote, membership).await {
-            Ok(()) if former.is_empty() => tracing::info!("{name} (id {id}) has a vote from now on"),
-            Ok(()) => tracing::info!("{name} (id {id}) has taken the place of {former:?}"),
-            Err(e) => tracing::info!("{name} (id {id}) has no vote yet: {e}"),
+            Ok(()) if former.is_empty() => tracing::info!("promoted {name} (id {id}) to voter"),
+            Ok(()) => tracing::info!("promoted {name} (id {id}) to voter, replacing {former:?}"),
+            Err(e) => tracing::info!("failed to promote {name} (id {id}) to voter, will retry: {e}"),
         }
     }
 }

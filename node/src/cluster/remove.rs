@@ -1,4 +1,4 @@
-//! Letting go of a member.
+//! Removes a member, after checking that the remaining voters still have a quorum.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ impl Parts {
         self.give_ids(membership.highest_id(), 0).await?;
         // With whoever came for its place, and whose former one has its vote still.
         self.replica.change_voters(rest, learners, &membership).await?;
-        tracing::info!("{name} ({voters:?}) is no member any more");
+        tracing::info!("removed member {name} (ids {voters:?})");
         Ok(())
     }
 

@@ -1,8 +1,8 @@
-//! Which versions the members read, and raising the one that is active.
+//! Raises the cluster's active format version once every member supports the new one.
 //!
-//! What a member's program reads stands in the membership (`describe`). A version is raised by a command in
-//! the log, after every member has answered that it reads it, and only if the leader that asked leads still,
-//! without a break: nobody else changes the members meanwhile.
+//! The membership records the versions that each member can read (`describe`). The leader asks every member
+//! to confirm, then proposes the upgrade as a log command in the same term, so the membership cannot change
+//! in between.
 
 use std::time::Duration;
 
@@ -42,10 +42,10 @@ impl Parts {
         let outcome = tokio::time::timeout(RAISE_TIMEOUT, proposed).await;
         match outcome.map_err(|_| NotChanged::Unknown)?.map_err(not_changed)? {
             Ok(Reply::VersionActive(active)) => {
-                tracing::info!("version {active} is active from now on");
+                tracing::info!("cluster version {active} is now active");
                 Ok(active)
             }
-            Ok(_) => Err(NotChanged::Busy("the machine's reply was of another kind".into()).into()),
+            Ok(_) => Err(NotChanged::Busy("unexpected reply type from the state machine".into()).into()),
             Err(refusal) => Err(NotChanged::Busy(refusal.to_string()).into()),
         }
     }
@@ -77,7 +77,10 @@ impl Parts {
         let account = answer.map_err(silent)?;
         match account.incarnation == peer.incarnation[..] {
             true => Ok(account.versions),
-            false => Err(silent(format!("at {} answers {}, without its data", peer.peer_addr, account.name))),
+            false => Err(silent(format!(
+                "the node at {} is {}, without this member's data",
+                peer.peer_addr, account.name
+            ))),
         }
     }
 }

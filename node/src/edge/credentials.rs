@@ -1,4 +1,4 @@
-//! What the header `authorization` says of who asks, the same in every protocol.
+//! Parses the `authorization` header (Bearer or Basic) for both gRPC and HTTP.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,10 +1,14 @@
-//! Health and figures over HTTP, for whoever runs the node: `/livez`, `/startupz`, `/readyz`, `/metrics`.
+//! HTTP endpoints for health probes and metrics.
 //!
-//! Alive means that the process answers: it never depends on other nodes or the disk, or a slow cluster would
-//! be restarted to death. Started means that the node is a member and its state is recovered. Ready means
-//! that it can take requests, and that another node may be taken down: it has started and caught up, a leader
-//! speaks to it or a majority answers it, and it is neither drained nor about to stop. The body names what is
-//! missing.
+//! * `/livez`: the process responds. It never depends on other nodes or the disk, which would put a slow
+//!   cluster into a restart loop.
+//! * `/startupz`: the node is a cluster member and has recovered its state.
+//! * `/readyz`: the node can serve requests, and it is safe to stop another node. It has started and caught
+//!   up, is in contact with the leader (or, as leader, with a majority), and is neither drained nor shutting
+//!   down.
+//! * `/metrics`: Prometheus metrics.
+//!
+//! The body of a failed probe lists the checks that failed.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Fetches the keys of the issuer of tokens from its address, over HTTPS.
+//! Fetches the JWT issuer's public keys (JWKS) over HTTPS and refreshes them periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,12 +37,12 @@ pub async fn keep(url: String, web: Web, to: Arc<Fetched>) {
         let taken = match answer {
             Ok(Ok(text)) => to.replace(&text),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no answer within {ANSWER_TIME:?}")),
+            Err(_) => Err(format!("request timed out after {ANSWER_TIME:?}")),
         };
         tokio::time::sleep(PAUSE).await;
         match taken {
             Ok(()) => drop(tokio::time::timeout(EVERY, to.unknown_key()).await),
-            Err(problem) => tracing::warn!(%url, problem, "the issuer of tokens did not tell its keys"),
+            Err(problem) => tracing::warn!(%url, problem, "failed to fetch JWKS"),
         }
     }
 }
@@ -51,7 +51,7 @@ type Failed = Box<dyn std::error::Error + Send + Sync>;
 
 async fn fetch(url: &str, web: &Web) -> Result<Bytes, Failed> {
     let url: Uri = url.parse()?;
-    let host = url.host().ok_or("the address names no host")?;
+    let host = url.host().ok_or("the URL has no host")?;
     let socket = web.transport.connect(format!("{host}:{}", url.port_u16().unwrap_or(443))).await?;
     let stream = web.connector.connect(host.trim_matches(['[', ']']), socket).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
@@ -62,7 +62,7 @@ async fn fetch(url: &str, web: &Web) -> Result<Bytes, Failed> {
     let answer = async move {
         let answer = sender.send_request(request).await?;
         if answer.status() != StatusCode::OK {
-            return Err(format!("it answers {}", answer.status()).into());
+            return Err(format!("unexpected HTTP status {}", answer.status()).into());
         }
         Ok(Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes())
     };

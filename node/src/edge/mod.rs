@@ -1,4 +1,5 @@
-//! The edges: a protocol each. They parse requests, ask the [service](crate::service), and print its answers.
+//! Protocol front ends (gRPC and HTTP). Each decodes requests, calls the [service layer](crate::service) and
+//! encodes responses.
 
 mod credentials;
 pub mod grpc;

@@ -1,4 +1,4 @@
-//! Figures in the form that Prometheus reads: OpenMetrics 1.0.
+//! Encodes metrics in the OpenMetrics 1.0 text format for Prometheus.
 
 use std::fmt;
 

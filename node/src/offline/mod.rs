@@ -1,4 +1,4 @@
-//! What is done to a data directory while no node runs in it: it is read, recovered, or made from a backup.
+//! Offline operations on a stopped node's data directory: inspect, recover, and restore from a backup.
 
 mod recover;
 mod replay;

@@ -1,4 +1,4 @@
-//! Making a node that was stopped for it the only member of its cluster.
+//! Disaster recovery: makes a stopped node the only member of its cluster.
 
 use quorate_machine::command::{Act, RecordAudit};
 use quorate_raft::{Survivor, go_on_alone, known_as};

@@ -1,4 +1,4 @@
-//! Applying entries without Raft.
+//! Replays log entries into the state without running Raft.
 
 use quorate_machine::Versions;
 use quorate_storage::log::{Kind, Record, ShardLog};

@@ -1,8 +1,8 @@
-//! Making the first node of a new cluster from a backup.
+//! Restores a backup into the first node of a new cluster.
 //!
-//! The rows are installed like a snapshot, and entries of a former node's log may follow. Then the node goes
-//! on alone, as after a lost majority. The cluster has a new id, so no node of the former one is taken for a
-//! member.
+//! The backup is installed like a snapshot. Later entries can then be replayed from the log of a node of the
+//! old cluster. The node becomes the only member, as in recovery from quorum loss. The cluster gets a new id,
+//! so nodes of the old cluster cannot be mistaken for members.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -163,20 +163,22 @@ impl Later<'_> {
         let (Stopped { identity, log, .. }, from) = (self.node, head.last.index);
         let (name, last) = (&identity.name, log.last().map_or(0, |id| id.index));
         if identity.cluster_id != head.cluster_id {
-            return Err(format!("the log of {name} is of another cluster than the backup"));
+            return Err(format!("the log of {name} and the backup are from different clusters"));
         }
         if log.id_at(from) != Some(head.last) {
             let first = log.first();
             return Err(format!(
-                "the log of {name} has entries {first} to {last}, and not the backup's entry {from}"
+                "the log of {name} (entries {first} to {last}) does not contain the backup's last entry \
+                 {from}"
             ));
         }
         match self.until {
             Until::Index(index) if !(from..=last).contains(&index) => Err(format!(
-                "the backup and the log of {name} reach from entry {from} to {last}, not to {index}"
+                "cannot restore to entry {index}: the backup and the log of {name} cover entries {from} to \
+                 {last}"
             )),
             Until::Time(time_ms) if time_ms < head.time_ms => {
-                Err("the backup was made after that time".into())
+                Err("the backup was made after the requested restore time".into())
             }
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! The log and the state of a node that does not run.
+//! Opens the log and state of a stopped node.
 
 use quorate_machine::Versions;
 use quorate_storage::DataDir;

@@ -1,4 +1,4 @@
-//! The record of administrative acts.
+//! Reads and writes the audit log of administrative actions.
 
 use quorate_machine::command::{Act, RecordAudit};
 use quorate_machine::limits::{NODE_NAME_BYTES_MAX, PAGE_MAX};
@@ -35,7 +35,7 @@ impl Service {
         }
         let note = RecordAudit { act: act.into(), subject: subject.clone(), done };
         if let Err(e) = self.propose(context, note).await {
-            tracing::warn!(?act, subject, done, "an act is not in the record: {e:?}");
+            tracing::warn!(?act, subject, done, "failed to write audit log entry: {e:?}");
         }
     }
 }

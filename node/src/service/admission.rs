@@ -1,4 +1,4 @@
-//! What keeps the server within its memory and its disk, before anything is proposed.
+//! Admission control: applies backpressure and checks disk space before a command is proposed.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! From what a request says to who asks.
+//! Resolves credentials to a user, and detects when an open stream's user changes or its token expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Service {
             Ok(principal) => return Ok(principal),
             Err(why) => {
                 shard.check_leader()?;
-                tracing::debug!("asked again: {why:?}");
+                tracing::debug!("authentication failed, retrying with a linearizable read: {why:?}");
             }
         }
         // A new leader may not have applied everything yet.

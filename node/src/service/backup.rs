@@ -1,4 +1,4 @@
-//! A backup of the running cluster.
+//! Streams an online backup of the cluster's state.
 
 use std::time::Duration;
 

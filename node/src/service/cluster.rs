@@ -1,4 +1,4 @@
-//! The cluster as this node sees it.
+//! Cluster administration: list members, collect their status, remove a member and raise the format version.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Service {
             let answer = self.ask(context, (*id, &peer.peer_addr)).await;
             let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
             let replicas =
-                answer.inspect_err(|why| tracing::debug!("{} gave no account of itself: {why}", peer.name));
+                answer.inspect_err(|why| tracing::debug!("failed to get the status of {}: {why}", peer.name));
             let said_ms = replicas
                 .as_ref()
                 .ok()
@@ -132,7 +132,7 @@ impl Service {
         context: &Context,
         (id, peer_addr): (u64, &str),
     ) -> Result<Vec<ReplicaStatus>, String> {
-        let (me, _) = self.member().map_err(|_| "not a member yet")?;
+        let (me, _) = self.member().map_err(|_| "not a cluster member yet")?;
         if id == me.node_id {
             let shard = self.shard(context).map_err(|_| "shutting down")?;
             return Ok(vec![shard.replica.status().map_err(|e| e.to_string())?.into()]);

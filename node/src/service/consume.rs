@@ -1,8 +1,8 @@
-//! Receiving and settling: one stream carries one consumer session.
+//! Consumer streams: deliver messages and process settles (ack, retry and so on), one session per stream.
 //!
-//! The stream's two halves meet in one writer: news of leases from the [`Hub`](crate::shards::delivery::Hub),
-//! and the answers to settles in the order they were asked. Bodies are read from the state only when the
-//! client takes them, so a consumer that stops reading holds nothing but its leases.
+//! A single writer merges lease notifications from the [`Hub`](crate::shards::delivery::Hub) with settle
+//! responses, which stay in request order. Message bodies are loaded only as the client reads, so a consumer
+//! that stops reading holds only its leases.
 
 mod gone;
 

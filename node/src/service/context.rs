@@ -1,4 +1,4 @@
-//! On whose behalf something is done, and where.
+//! The request context: authenticated caller, namespace and shard.
 
 use quorate_machine::command::Op;
 

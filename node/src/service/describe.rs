@@ -1,7 +1,8 @@
-//! What each error means to a client: a stable reason, a sentence for people, and the same facts as data.
+//! Converts errors to their client-facing form: a stable reason code, a message, a hint and structured
+//! details.
 //!
-//! Programs act on the reason and the details, and never on the sentence: it may change at any time. Which
-//! reason has which details is part of the protocol, and stands in docs/protocol.md.
+//! Programs must rely on the reason and details, not on the message, which may change. The details of each
+//! reason are part of the protocol and are listed in docs/protocol.md.
 
 use std::fmt::Display;
 
@@ -81,57 +82,51 @@ impl Describe for Unavailable {
         match self {
             Self::NotLeader { name, client_addr } => Description::new(
                 Reason::NotLeader,
-                format!("this node does not lead the shard; {name} at {client_addr} does"),
+                format!("this node is not the leader; the leader is {name} at {client_addr}"),
             )
             .with([("leader_name", name), ("leader_addr", client_addr)]),
             Self::NoQuorum => {
-                let message =
-                    "there is no quorum: this node knows no leader that a majority of the members follows";
+                let message = "no quorum: this node knows of no leader backed by a majority of the members";
                 Description::new(Reason::NoQuorum, message)
             }
             Self::Forming => {
-                let message = "there is no quorum: this node waits for the other nodes of --bootstrap to form a cluster";
+                let message =
+                    "no quorum: the cluster has not formed yet; waiting for the other --bootstrap nodes";
                 Description::new(Reason::NoQuorum, message)
-                    .action("start the other nodes of --bootstrap, then retry")
+                    .action("start the other --bootstrap nodes, then retry")
             }
             Self::ShuttingDown => Description::new(Reason::ShuttingDown, "this node is shutting down"),
-            Self::AccessChanged => {
-                Description::new(Reason::AccessChanged, "the user, or what it may do, was changed meanwhile")
-            }
+            Self::AccessChanged => Description::new(
+                Reason::AccessChanged,
+                "the user or its permissions changed during the request",
+            ),
         }
     }
 }
 
 /// What to do about a bound on a rate.
-const SLOWER: &str = "send it again after a second, and then fewer";
+const SLOWER: &str = "retry after one second, at a lower rate";
 
 impl Describe for Overload {
     fn describe(&self) -> Description {
         let of = |message: &str| Description::new(Reason::Overloaded, message);
         match self {
-            Self::Waiting => of("too many requests wait for an answer at this node"),
-            Self::Watches => of("too many clients wait for changes of KV keys at this node")
-                .action("wait for fewer keys at once"),
-            Self::MemberChanges => of("other changes of the members are waiting"),
-            Self::Backups => of("other backups are under way at this node"),
+            Self::Waiting => of("too many requests are in flight on this node"),
+            Self::Watches => of("too many key watches on this node").action("watch fewer keys at once"),
+            Self::MemberChanges => of("too many membership changes are pending"),
+            Self::Backups => of("too many backups are running on this node"),
             Self::BackupInTheWay => {
-                of("the backup was given up, since the node needs the room that it holds")
-                    .action("back up again, at a higher rate or with more room on the disk")
+                of("backup aborted: the node needs the disk space that the backup was holding")
+                    .action("retry the backup at a higher rate, or free disk space first")
             }
-            Self::Passwords => of("too many passwords are being looked at").action("use a token"),
-            Self::NamespaceRate => {
-                of("as much is published in the namespace as may be in a second").action(SLOWER)
-            }
-            Self::UserRate => of("the user asks for as much as it may in a second").action(SLOWER),
-            Self::UserConnections => {
-                of("the user has producers and consumers on as many connections as it may")
-                    .action("open them on fewer connections")
-            }
-            Self::Untaken => {
-                of("clients of this node do not take what they asked for, and there is no room for more")
-            }
-            Self::FellBehind => of("the consumer fell behind: it does not read what the node sends it")
-                .action("attach again and grant less credit"),
+            Self::Passwords => of("too many password checks are pending").action("use a token instead"),
+            Self::NamespaceRate => of("namespace publish rate limit exceeded").action(SLOWER),
+            Self::UserRate => of("user request rate limit exceeded").action(SLOWER),
+            Self::UserConnections => of("user connection limit reached for producers and consumers")
+                .action("share connections between producers and consumers"),
+            Self::Untaken => of("clients are not reading their responses; this node cannot buffer more"),
+            Self::FellBehind => of("slow consumer: it is not reading its deliveries fast enough")
+                .action("reattach with less credit (prefetch)"),
         }
     }
 }
@@ -150,11 +145,12 @@ impl Describe for NoSpace {
                 ])
             }
             Self::Leader { node, room } => {
-                Description::new(Reason::NoSpace, format!("the leader {node} has {room}")).with([
-                    ("nodes", node),
-                    ("free_bytes", &room.free_bytes),
-                    ("reserve_bytes", &room.reserve_bytes),
-                ])
+                Description::new(Reason::NoSpace, format!("low disk space: the leader {node} has {room}"))
+                    .with([
+                        ("nodes", node),
+                        ("free_bytes", &room.free_bytes),
+                        ("reserve_bytes", &room.reserve_bytes),
+                    ])
             }
         }
     }
@@ -164,12 +160,13 @@ impl Describe for AdmitError {
     fn describe(&self) -> Description {
         match self {
             Self::Unauthenticated(Unauthenticated::Missing) => {
-                Description::new(Reason::Unauthenticated, "the request does not say who asks")
+                Description::new(Reason::Unauthenticated, "authentication required")
             }
             Self::Unauthenticated(Unauthenticated::Wrong) => {
-                let message = "there is no such user, or the password or token is wrong, revoked or over";
+                let message =
+                    "authentication failed: the user, password or token is invalid, expired or revoked";
                 Description::new(Reason::Unauthenticated, message)
-                    .action("use another token, or let an administrator make one: `quorate token create`")
+                    .action("check the credentials, or get a new token: `quorate token create`")
             }
             Self::Unavailable(why) => why.describe(),
             Self::Overload(which) => which.describe(),
@@ -182,7 +179,7 @@ impl Describe for Denied {
     fn describe(&self) -> Description {
         let Self { user, permission, resource, name } = self;
         let on = if name.is_empty() { (*resource).to_owned() } else { format!("{resource} {name:?}") };
-        let message = format!("{user:?} does not have the permission {permission} for the {on}");
+        let message = format!("permission denied: user {user:?} lacks {permission} permission on the {on}");
         Description::new(Reason::PermissionDenied, message).with([
             ("user", user),
             ("permission", permission),
@@ -223,10 +220,11 @@ impl Describe for ConsumeError {
         match self {
             Self::Command(e) => e.describe(),
             Self::Superseded => {
-                Description::new(Reason::ConsumerFenced, "the session was attached by another stream")
+                Description::new(Reason::ConsumerFenced, "another stream took over this consumer session")
             }
             Self::SessionEnded => {
-                let message = "the session ended: its queue was deleted, or it was detached elsewhere";
+                let message =
+                    "the consumer session ended: its queue was deleted, or it was detached elsewhere";
                 Description::new(Reason::UnknownConsumer, message)
             }
         }
@@ -305,7 +303,7 @@ impl Describe for RaiseError {
             }
             Self::Silent { name, id, problem: _ } => of(Reason::VersionNotRead)
                 .with([("member", name), ("id", id)])
-                .action("bring the member back, or remove it: all have to say that they read it"),
+                .action("bring the member back online, or remove it; every member must confirm the version"),
             Self::Overloaded => Overload::MemberChanges.describe(),
             Self::NotChanged(e) => busy(&e.to_string()),
         }
@@ -313,12 +311,13 @@ impl Describe for RaiseError {
 }
 
 fn unknown() -> Description {
-    let message = "the outcome is unknown: this node lost its leadership or the majority after it had accepted the write";
+    let message = "the outcome is unknown: this node lost leadership or quorum after accepting the write";
     Description::new(Reason::Unknown, message)
 }
 
 fn busy(why: &str) -> Description {
-    Description::new(Reason::Overloaded, why).action("wait until the change under way is done")
+    Description::new(Reason::Overloaded, why)
+        .action("wait for the current membership change to finish, then retry")
 }
 
 impl Describe for Refusal {

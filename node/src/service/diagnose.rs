@@ -1,4 +1,4 @@
-//! What a node reports of itself when a problem is investigated.
+//! Collects a node's diagnostic report: version, settings, recent log lines and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;

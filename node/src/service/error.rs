@@ -1,5 +1,5 @@
-//! Why what a node was asked for was not done: one type for each kind of operation, its facts as fields. No
-//! protocol is known here; [`super::describe`] says what each means to a client.
+//! Protocol-independent error types, one per kind of operation. [`super::describe`] converts them to their
+//! client-facing form.
 
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::StoreError;
@@ -12,98 +12,98 @@ use crate::shards::error::ShardError;
 
 pub use crate::shards::error::Unavailable;
 
-/// Which bound on a node's memory is reached.
+/// The limit that caused a request to be rejected as overloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overload {
-    /// As much waits to be admitted as may.
+    /// The admission queue is full.
     Waiting,
-    /// As many wait for changes of keys as may.
+    /// Too many key watches are open.
     Watches,
-    /// As many changes of the members wait as may.
+    /// Too many membership changes are pending.
     MemberChanges,
-    /// A consumer does not read what it was sent.
+    /// A consumer is not reading its deliveries.
     FellBehind,
-    /// As much is ready for clients that do not take it as may be.
+    /// Clients are not reading their responses.
     Untaken,
-    /// As many passwords wait to be looked at as may.
+    /// Too many password checks are pending.
     Passwords,
-    /// As much is published in the namespace as may be in a second.
+    /// The namespace's publish rate limit is exceeded.
     NamespaceRate,
-    /// The user asks for as much as it may in a second.
+    /// The user's request rate limit is exceeded.
     UserRate,
-    /// The user uses as many connections as it may.
+    /// The user's connection limit is reached.
     UserConnections,
-    /// As many backups are under way as may be.
+    /// Too many backups are running.
     Backups,
-    /// A backup holds room that the node needs.
+    /// A backup holds disk space that the node needs.
     BackupInTheWay,
 }
 
-/// New bytes are refused, because a disk is nearly full.
+/// A write was rejected because disk space is low.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoSpace {
-    /// Too few of the voters have more than their reserve.
+    /// Too few voters have free space above their reserve.
     Voters(Shortage),
-    /// The leader has less room than what was admitted takes.
+    /// The leader lacks space for the writes in flight.
     Leader {
-        /// Its name.
+        /// The leader's name.
         node: String,
-        /// Its room.
+        /// The leader's free space.
         room: FreeSpace,
     },
 }
 
-/// Why a request was not admitted.
+/// An error admitting a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AdmitError {
-    /// It does not say who asks, or not in a way that holds.
+    /// Credentials are missing or invalid.
     Unauthenticated(Unauthenticated),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
-    /// The node has no time for it.
+    /// A load limit is reached.
     Overload(Overload),
-    /// A fault of the node.
+    /// An internal error.
     Internal(String),
 }
 
-/// Why a command was not carried out.
+/// An error executing a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandError {
-    /// The command is wrong, or the state does not permit it.
+    /// The command is invalid, or conflicts with the current state.
     Refused(Refusal),
-    /// Whoever asks may not do it.
+    /// The caller lacks permission.
     Denied(Denied),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
-    /// It would store something, and there is no room.
+    /// The command would store data, and disk space is low.
     NoSpace(NoSpace),
-    /// The node has no memory for it.
+    /// A load limit is reached.
     Overload(Overload),
-    /// It was proposed, and leadership was lost before the answer: it may be carried out, or not.
+    /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
-    /// A fault of the node.
+    /// An internal error.
     Internal(String),
 }
 
-/// Why a question was not answered.
+/// An error executing a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryError {
-    /// The question is wrong, or what it asks for does not exist.
+    /// The query is invalid, or its target does not exist.
     Refused(Refusal),
-    /// Whoever asks may not know.
+    /// The caller lacks permission.
     Denied(Denied),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
-    /// The node has no memory for it.
+    /// A load limit is reached.
     Overload(Overload),
-    /// A fault of the node.
+    /// An internal error.
     Internal(String),
 }
 
-/// Why a consumer's stream ended.
+/// The error that ended a consumer stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConsumeError {
-    /// A command of it was not carried out.
+    /// One of the stream's commands failed.
     Command(CommandError),
     /// Another stream attached the session.
     Superseded,
@@ -111,63 +111,63 @@ pub enum ConsumeError {
     SessionEnded,
 }
 
-/// Why a member was not removed.
+/// An error removing a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemoveMemberError {
-    /// The membership does not permit it.
+    /// The member is unknown, or removing it would lose quorum.
     Refused(RemoveError),
-    /// Whoever asks may not do it.
+    /// The caller lacks permission.
     Denied(Denied),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
-    /// Another change of the members is under way, or too many wait.
+    /// Another membership change is in progress, or too many are pending.
     Busy(String),
-    /// It may take effect, or not.
+    /// The change may or may not take effect.
     Unknown,
 }
 
-/// A member that cannot do what it is asked for now.
+/// A member cannot perform the requested operation right now.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{name} {problem}")]
 pub struct Unfit {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Why, as the rest of a sentence that begins with the name.
+    /// The cause, phrased to follow the name: "is unreachable".
     pub problem: String,
 }
 
 impl Unfit {
-    /// A member, and why.
+    /// Creates the error from a member's name and the cause.
     pub fn new(name: &str, problem: &str) -> Self {
         Self { name: name.into(), problem: problem.into() }
     }
 }
 
-/// Why leadership did not move.
+/// An error in an operation on one member, such as a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeadError {
     /// There is no such member.
     UnknownMember(String),
-    /// The member cannot do it now.
+    /// The member cannot perform the operation right now.
     Unfit(Unfit),
-    /// Whoever asks may not do it.
+    /// The caller lacks permission.
     Denied(Denied),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
 }
 
-/// Why the active version was not raised.
+/// An error raising the active version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RaiseVersionError {
-    /// A member does not read it.
+    /// A member does not support the version, or did not confirm it.
     Refused(RaiseError),
-    /// Whoever asks may not do it.
+    /// The caller lacks permission.
     Denied(Denied),
-    /// Not here, or not now.
+    /// This node cannot serve the request right now.
     Unavailable(Unavailable),
-    /// Another change of the members is under way, or too many wait.
+    /// Another membership change is in progress, or too many are pending.
     Busy(String),
-    /// It may take effect, or not.
+    /// The change may or may not take effect.
     Unknown,
 }
 
@@ -282,7 +282,7 @@ impl From<quorate_machine::read::ReadError> for QueryError {
 }
 
 impl RemoveMemberError {
-    /// What a change of the members says, where `leads` names the leader.
+    /// Converts the membership task's error. `leads` builds the redirect to the leader.
     pub fn of(e: RemoveError, leads: impl FnOnce(Option<u64>) -> Unavailable) -> Self {
         match e {
             RemoveError::UnknownMember(_) | RemoveError::Last(_) | RemoveError::QuorumAtRisk { .. } => {
@@ -298,7 +298,7 @@ impl RemoveMemberError {
 }
 
 impl RaiseVersionError {
-    /// What a change of the version says, where `leads` names the leader.
+    /// Converts the membership task's error. `leads` builds the redirect to the leader.
     pub fn of(e: RaiseError, leads: impl FnOnce(Option<u64>) -> Unavailable) -> Self {
         match e {
             RaiseError::NotRead { .. } | RaiseError::Silent { .. } => Self::Refused(e),

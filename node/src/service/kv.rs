@@ -1,4 +1,4 @@
-//! The KV of a namespace: linearizable reads, and waiting for a change.
+//! A namespace's key-value store: linearizable reads and key watches.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub const WAIT_MS_MAX: u64 = 60_000;
 pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
     match key.starts_with(SCHEDULES) {
         true => {
-            let problem = format!("{key:?} belongs to a schedule, which has calls of its own");
+            let problem = format!("{key:?} is reserved for a schedule; use the schedule API to change it");
             Err(Refusal::Invalid { field: "key", problem: problem.into() })
         }
         false => Ok(()),

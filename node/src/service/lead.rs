@@ -1,4 +1,4 @@
-//! Who leads, when somebody asks for it: before a node is taken down, or because another one suits better.
+//! Manual leadership transfer and node draining, for example before maintenance.
 
 use std::time::Duration;
 
@@ -36,19 +36,19 @@ impl Service {
             name => Some(named(&membership, name)?),
         };
         let Some(Member { id, peer }) = successor else {
-            return Err(Unfit::new(&me.name, "leads on: no other member that votes answers").into());
+            return Err(Unfit::new(&me.name, "remains the leader: no other voter is available").into());
         };
         if *id == me.node_id {
             return Ok(me.name.clone());
         }
         if !membership.is_voter(*id) {
-            return Err(Unfit::new(&peer.name, "has no vote yet: it has not caught up").into());
+            return Err(Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into());
         }
         let follower = shard.replica.followers().into_iter().find(|follower| follower.id == *id);
         let unfit = match follower.map(|follower| (follower.report, follower.lag_entries)) {
-            Some((None, _)) | None => Some("does not answer"),
+            Some((None, _)) | None => Some("is unreachable"),
             Some((Some(report), _)) if report.drained => {
-                Some("is drained, and would let others lead at once")
+                Some("is drained and would give up leadership immediately")
             }
             Some((_, lag_entries)) if lag_entries > LAG_ENTRIES_MAX => Some("has not caught up"),
             Some(_) => None,
@@ -56,11 +56,14 @@ impl Service {
         if let Some(why) = unfit {
             return Err(Unfit::new(&peer.name, why).into());
         }
-        tracing::info!(to = peer.name, "leadership is handed over, as asked");
+        tracing::info!(to = peer.name, "transferring leadership on request");
         shard.replica.hand_over_to(*id, HAND_OVER_TIMEOUT).await;
         match shard.leadership.borrow().leader {
             Some(leader) if leader == *id => Ok(peer.name.clone()),
-            _ => Err(Unfit::new(&peer.name, "did not take over in time: it is away or lags behind").into()),
+            _ => {
+                Err(Unfit::new(&peer.name, "did not become leader in time: it is unreachable or lagging")
+                    .into())
+            }
         }
     }
 
@@ -80,7 +83,7 @@ impl Service {
         }
         let to = (*id, peer.peer_addr.as_str());
         let told = ask_to_drain(&self.0.transport, me, to, drained, DRAIN_TIMEOUT).await;
-        told.map_err(|why| Unfit::new(name, &format!("cannot be told: {why}")).into())
+        told.map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
     }
 }
 

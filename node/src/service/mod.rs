@@ -1,8 +1,8 @@
-//! What a node can be asked, in plain Rust: no protocol is known here, and none of its types. The edges
-//! translate.
+//! The protocol-independent service layer: every node operation as a plain Rust API. The protocol front ends
+//! in `edge` translate to and from it.
 //!
-//! Everything begins with [`Service::admit`], which says who may do what and where: the [`Context`] that it
-//! returns is needed for all else. Sessions are functions from a stream of requests to a stream of answers
+//! A request starts with [`Service::admit`], which authenticates the caller and returns the [`Context`] that
+//! the other operations require. Producer and consumer sessions map a request stream to a response stream
 //! ([`produce`], [`consume`]).
 
 pub mod access;
@@ -323,7 +323,8 @@ fn cost(command: &Measured) -> usize {
 /// The reply of a command in the answer to it.
 fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, CommandError> {
     let reply = answer.map_err(|e| shard.not_done(e))??;
-    C::reply(reply).ok_or_else(|| CommandError::Internal("the reply of another command".into()))
+    C::reply(reply)
+        .ok_or_else(|| CommandError::Internal("unexpected reply type from the state machine".into()))
 }
 
 /// A count from a request: 0 means the default, and more than the most is refused.

@@ -1,4 +1,4 @@
-//! Namespaces, and what each may have.
+//! Namespace management and quotas.
 
 use quorate_machine::command::{PutNamespace, Quotas};
 use quorate_machine::limits::PAGE_MAX;

@@ -1,4 +1,4 @@
-//! The program that a node runs in.
+//! Gives diagnostic reports access to the host process's settings and log.
 
 /// What only the program around a node knows. None of it is secret.
 pub trait Process: Send + Sync {

@@ -1,7 +1,7 @@
-//! Publishing: one stream carries one producer session.
+//! Publish streams, one producer session per stream.
 //!
-//! Batches enter the order of commands as they are read; the answers come back in the same order. What is
-//! read and not answered yet is bounded, over all streams, by [`Admission`](super::admission::Admission).
+//! Batches are proposed in the order they are read, and responses are sent in the same order.
+//! [`Admission`](super::admission::Admission) limits the bytes in flight across all streams.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -261,7 +261,7 @@ impl Session {
             return Ok(CloseProducer { producer, epoch }.into());
         }
         if batch.close {
-            let problem = "goes without messages, after the last receipt".into();
+            let problem = "must be sent without messages, after the last receipt".into();
             return Err(Refusal::Invalid { field: "close", problem }.into());
         }
         if takes_room(&batch, self.opened.last_seq) {

@@ -1,4 +1,4 @@
-//! Queues, and linearizable looks into them.
+//! Queue management, and linearizable reads of queue contents and statistics.
 
 use quorate_machine::command::{CreateQueue, DeleteQueue, Permission, Purge, Reschedule, UpdateQueue};
 use quorate_machine::limits::PAGE_MAX;

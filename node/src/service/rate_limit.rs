@@ -1,8 +1,8 @@
-//! How much may be published in a namespace, and asked for by a user, in a second. The leader sees to it: a
-//! new one begins with a clean slate.
+//! Rate limits on messages published per namespace and on requests per user. The leader enforces them in
+//! memory, so they reset when the leader changes.
 //!
-//! Each has a time up to which it has used what it may (the generic cell rate algorithm, ITU-T I.371). Who is
-//! less than a second ahead of the clock goes on; a second that was not used can be caught up on.
+//! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance can be
+//! spent as a burst.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reading a queue like a log, part by part.
+//! Streams a queue's stored messages page by page, like a log, without consuming them.
 
 use std::time::Duration;
 

@@ -1,18 +1,18 @@
-//! The stable names of what can go wrong, the same in every protocol, and what each means for whoever asked.
+//! Stable error reason codes, shared by all protocols, each with a retry flag and a default hint.
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $text:literal, $retry:literal, $action:literal;)*) => {
-        /// Why something was not done.
+        /// The machine-readable cause of a failed request.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
             $($(#[$doc])* $variant,)*
         }
 
         impl Reason {
-            /// All of them.
+            /// Every reason.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its stable name.
+            /// The stable code sent to clients, such as `NOT_LEADER`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)*
@@ -26,7 +26,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// What to do about it, where nothing more is known.
+            /// The default hint on how to resolve the error.
             pub const fn action(self) -> &'static str {
                 match self {
                     $(Self::$variant => $action,)*
@@ -38,49 +38,49 @@ macro_rules! reasons {
 
 reasons! {
     /// Another node leads the shard.
-    NotLeader = "NOT_LEADER", true, "ask the leader";
-    /// No leader is known that a majority follows.
-    NoQuorum = "NO_QUORUM", true, "bring back the members that are down, then retry";
+    NotLeader = "NOT_LEADER", true, "send the request to the leader";
+    /// No leader backed by a majority is known.
+    NoQuorum = "NO_QUORUM", true, "restart the members that are down, then retry";
     /// The node is about to stop.
-    ShuttingDown = "SHUTTING_DOWN", true, "go on at another node";
-    /// The user who asks was changed meanwhile.
-    AccessChanged = "ACCESS_CHANGED", true, "ask again: it is looked at with what the user is now";
-    /// The request does not say who asks, or not in a way that holds.
-    Unauthenticated = "UNAUTHENTICATED", false, "give a token with --token-file, or the variable QUORATE_TOKEN_FILE";
-    /// The user may not do that.
-    PermissionDenied = "PERMISSION_DENIED", false, "let an administrator grant it: `quorate grant add`";
-    /// A bound on a node's memory is reached.
-    Overloaded = "OVERLOADED", true, "send it again after a pause";
-    /// It may have taken effect, or not.
-    Unknown = "UNKNOWN", true, "repeat it under the same session: what took effect is not done twice";
-    /// A field is out of its range.
+    ShuttingDown = "SHUTTING_DOWN", true, "retry on another node";
+    /// The caller's user record changed during the request.
+    AccessChanged = "ACCESS_CHANGED", true, "retry; the user's updated permissions will apply";
+    /// Credentials are missing or invalid.
+    Unauthenticated = "UNAUTHENTICATED", false, "provide a token with --token-file or the QUORATE_TOKEN_FILE environment variable";
+    /// The user lacks a required permission.
+    PermissionDenied = "PERMISSION_DENIED", false, "ask an administrator to grant the permission: `quorate grant add`";
+    /// A memory, rate or concurrency limit is reached.
+    Overloaded = "OVERLOADED", true, "back off, then retry";
+    /// The request may or may not have taken effect.
+    Unknown = "UNKNOWN", true, "retry in the same session, so that the request is not applied twice";
+    /// The request is malformed, or a field is out of range.
     Invalid = "INVALID", false, "correct the request";
     /// No such namespace.
-    UnknownNamespace = "UNKNOWN_NAMESPACE", false, "look at `quorate namespace list`, or let an administrator create it";
-    /// There is a namespace of that name.
+    UnknownNamespace = "UNKNOWN_NAMESPACE", false, "check `quorate namespace list`, or ask an administrator to create the namespace";
+    /// A namespace with that name already exists.
     NamespaceExists = "NAMESPACE_EXISTS", false, "choose another name, or update the namespace";
-    /// A namespace is deleted when it is empty.
+    /// Only an empty namespace can be deleted.
     NamespaceInUse = "NAMESPACE_IN_USE", false, "delete its queues and keys first";
     /// A quota of the namespace is reached.
-    QuotaReached = "QUOTA_REACHED", false, "remove some, or let an administrator raise the quota: `quorate namespace update`";
+    QuotaReached = "QUOTA_REACHED", false, "reduce usage, or ask an administrator to raise the quota: `quorate namespace update`";
     /// No such queue.
     UnknownQueue = "UNKNOWN_QUEUE", false, "create the queue first";
     /// No such subscription.
     UnknownSubscription = "UNKNOWN_SUBSCRIPTION", false, "create the subscription first";
     /// No such message.
-    UnknownMessage = "UNKNOWN_MESSAGE", false, "look with `quorate peek` at what there is";
+    UnknownMessage = "UNKNOWN_MESSAGE", false, "list the queue's messages with `quorate peek`";
     /// No such producer session.
-    UnknownProducer = "UNKNOWN_PRODUCER", false, "open a new session; what has no receipt is unknown";
+    UnknownProducer = "UNKNOWN_PRODUCER", false, "open a new session; messages without a receipt may or may not have been stored";
     /// No such consumer session.
     UnknownConsumer = "UNKNOWN_CONSUMER", false, "attach with a new session";
     /// No such member.
-    UnknownMember = "UNKNOWN_MEMBER", false, "look at `quorate cluster status`";
+    UnknownMember = "UNKNOWN_MEMBER", false, "check the member names with `quorate cluster status`";
     /// No such user.
-    UnknownUser = "UNKNOWN_USER", false, "look at `quorate user list`";
-    /// There is a user of that name.
-    UserExists = "USER_EXISTS", false, "choose another name, or change the user";
-    /// Nobody would be left who may do everything.
-    LastAdmin = "LAST_ADMIN", false, "make another administrator first, who has a password or a token that does not end";
+    UnknownUser = "UNKNOWN_USER", false, "check the name with `quorate user list`";
+    /// A user with that name already exists.
+    UserExists = "USER_EXISTS", false, "choose another name, or update the user";
+    /// The change would leave the cluster without an administrator.
+    LastAdmin = "LAST_ADMIN", false, "first create another administrator with a password or a non-expiring token";
     /// A queue of that name exists with other settings.
     QueueExists = "QUEUE_EXISTS", false, "choose another name, or delete the queue first";
     /// A subscription of that name exists with other settings.
@@ -89,38 +89,38 @@ reasons! {
     RevisionChanged = "REVISION_CHANGED", false, "read the settings again, then apply the change to them";
     /// A queue keeps at least one subscription.
     LastSubscription = "LAST_SUBSCRIPTION", false, "create another subscription first, or delete the queue";
-    /// The message is due already.
-    NotDelayed = "NOT_DELAYED", false, "only a message that is due nowhere yet can be cancelled or moved";
+    /// The message is already due.
+    NotDelayed = "NOT_DELAYED", false, "only a message that is still delayed in every subscription can be cancelled or rescheduled";
     /// The position is outside of what the queue stores.
-    OutOfRange = "OUT_OF_RANGE", false, "choose a position that the queue stores, or earliest or latest";
+    OutOfRange = "OUT_OF_RANGE", false, "choose a position that the queue still retains, or use earliest or latest";
     /// A limit of the queue's settings is reached.
     QueueFull = "QUEUE_FULL", false, "consume or discard messages, or raise the queue's limit, then publish again";
-    /// A limit of the product is reached.
-    LimitReached = "LIMIT_REACHED", false, "remove some, or use several namespaces";
+    /// A built-in limit is reached.
+    LimitReached = "LIMIT_REACHED", false, "remove unused resources, or spread them over several namespaces";
     /// Disks are nearly full.
-    NoSpace = "NO_SPACE", true, "consume or delete messages, or give the data directory more room; settling goes on";
+    NoSpace = "NO_SPACE", true, "consume or delete messages, or add disk space; acknowledgements still work";
     /// No queue has a route for the subject.
-    Unroutable = "UNROUTABLE", false, "give a queue a route for it (`quorate queue update --route`), or correct the subject";
-    /// A transaction requires what is not the case.
+    Unroutable = "UNROUTABLE", false, "add a route for the subject to a queue (`quorate queue update --route`), or correct the subject";
+    /// A transaction's precondition does not hold.
     PreconditionFailed = "PRECONDITION_FAILED", false, "read the current values again, then retry with them";
     /// Another producer opened the session.
-    ProducerFenced = "PRODUCER_FENCED", false, "use one producer for a session name";
+    ProducerFenced = "PRODUCER_FENCED", false, "use only one producer per session name";
     /// A batch is missing before this one.
-    SequenceGap = "SEQUENCE_GAP", false, "send again from the first batch without a receipt";
-    /// The producer had said that it has the receipt.
-    ReceiptForgotten = "RECEIPT_FORGOTTEN", false, "acknowledge only receipts that you keep";
+    SequenceGap = "SEQUENCE_GAP", false, "resend, starting from the first batch without a receipt";
+    /// The producer already acknowledged this receipt, so it is no longer stored.
+    ReceiptForgotten = "RECEIPT_FORGOTTEN", false, "do not resend a request after acknowledging its receipt with acked_seq";
     /// Another stream attached the consumer session.
-    ConsumerFenced = "CONSUMER_FENCED", false, "use one stream for a session";
-    /// The lease is not current.
-    StaleLease = "STALE_LEASE", false, "drop the work: the message is settled, or it is delivered again";
-    /// The token never was the message's.
-    NeverLeased = "NEVER_LEASED", false, "settle only what was delivered, with its token";
-    /// Without that member the cluster would stand still.
-    QuorumAtRisk = "QUORUM_AT_RISK", false, "bring the other members back, or let new ones join, then remove it";
-    /// A member does not read the version, or does not say so.
-    VersionNotRead = "VERSION_NOT_READ", false, "start it with a newer program, or remove it; `quorate cluster version` shows all members";
-    /// A member cannot lead, or cannot be told.
-    MemberUnfit = "MEMBER_UNFIT", true, "look at `quorate cluster status`, and name another member";
-    /// A fault of the node.
-    Internal = "INTERNAL", false, "look at the node's log";
+    ConsumerFenced = "CONSUMER_FENCED", false, "use only one stream per consumer session";
+    /// The lease has ended.
+    StaleLease = "STALE_LEASE", false, "stop processing the message: it is already settled or will be redelivered";
+    /// The lease token was never issued for this message.
+    NeverLeased = "NEVER_LEASED", false, "settle only delivered messages, using the lease token from the delivery";
+    /// Removing the member would lose quorum.
+    QuorumAtRisk = "QUORUM_AT_RISK", false, "bring the other members back online or add new ones, then retry the removal";
+    /// A member does not support the version, or did not confirm it.
+    VersionNotRead = "VERSION_NOT_READ", false, "upgrade or remove the member; `quorate cluster version` lists each member's versions";
+    /// A member is unreachable or cannot perform the operation.
+    MemberUnfit = "MEMBER_UNFIT", true, "check `quorate cluster status`, then retry or choose another member";
+    /// An internal error.
+    Internal = "INTERNAL", false, "check the node's log";
 }

@@ -1,4 +1,4 @@
-//! Going on after most of the members were lost for good.
+//! Disaster recovery after a majority of the members is permanently lost.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Service {
         }
         let to = (chosen.id, chosen.peer_addr.as_str());
         let told = ask_to_recover(&self.0.transport, me, to, ASK_TIMEOUT).await;
-        told.map_err(|why| Unfit::new(name, &format!("cannot be told: {why}")).into())
+        told.map_err(|why| Unfit::new(name, &format!("did not confirm the request: {why}")).into())
     }
 }
 
@@ -79,12 +79,12 @@ fn unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
     let (count, answering) = (voters.clone().count(), voters.filter(|one| one.tail.is_some()).count());
     if answering > count / 2 {
         return Some(format!(
-            "is not to go on alone: {answering} of {count} voters answer, which is a majority"
+            "cannot be used for recovery: {answering} of {count} voters are reachable, which is a majority"
         ));
     }
-    let Some(tail) = chosen.tail else { return Some("does not answer".into()) };
+    let Some(tail) = chosen.tail else { return Some("is unreachable".into()) };
     let longer = all.iter().filter(|one| one.tail > Some(tail)).max_by_key(|one| one.tail)?;
-    Some(format!("has a shorter log than {}: let that one go on", longer.name))
+    Some(format!("has a shorter log than {}; recover from that member instead", longer.name))
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
             unfit(&all[chosen], &all).unwrap_or_default()
         };
         assert_eq!(judge(&[Some((1, 9)), None, None], 0), "");
-        assert_eq!(judge(&[Some((1, 9)), None, None], 1), "does not answer");
+        assert_eq!(judge(&[Some((1, 9)), None, None], 1), "is unreachable");
         assert!(judge(&[Some((1, 9)), Some((1, 9)), None], 0).contains("2 of 3"));
         let two_of_five = [Some((1, 9)), Some((2, 3)), None, None, None];
         assert!(judge(&two_of_five, 0).contains("shorter log than n2"), "the term counts first");

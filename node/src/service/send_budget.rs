@@ -1,9 +1,9 @@
-//! What is ready for clients and not taken yet: bounded over all of them, in bytes.
+//! Limits the memory held by responses that clients have not read yet, across all clients.
 //!
-//! Whatever may be long asks for room before it is kept for a client, and gives it back when the client has
-//! taken it. Where there is none it waits, and nothing of it is in memory meanwhile. So a client that takes
-//! nothing could keep all others waiting: while somebody waits, those that took nothing for [`WAIT_TIMEOUT`]
-//! lose their connections.
+//! A potentially large response reserves budget before it is buffered, and releases it once the client has
+//! read it. When the budget is exhausted, a stream waits without keeping the response in memory. To stop a
+//! stalled client from blocking the rest, clients that have read nothing for [`WAIT_TIMEOUT`] are
+//! disconnected while others are waiting.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -182,7 +182,7 @@ impl SendBudget {
         };
         let idle: Vec<Arc<Call>> = self.0.clients.lock().calls.values().filter(is_idle).cloned().collect();
         if !idle.is_empty() {
-            tracing::debug!(calls = idle.len(), "clients that take no answers are disconnected");
+            tracing::debug!(calls = idle.len(), "disconnecting clients that stopped reading");
         }
         idle.iter().for_each(|call| (call.disconnect)());
     }

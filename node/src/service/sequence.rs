@@ -1,8 +1,8 @@
-//! What a producer's stream has under way: enough to tell a gap without an entry.
+//! Tracks a producer stream's in-flight sequence numbers, to reject gaps without writing a log entry.
 //!
-//! Nobody else publishes under the stream's epoch, since whoever opens the session gets another one. So what
-//! is stored of the session is at most what was stored when the stream began, and what it has proposed since.
-//! A batch that does not continue that is refused by every leader, whatever becomes of those before it.
+//! Opening a session starts a new epoch, so no other stream publishes under this stream's epoch. The session
+//! can therefore have stored at most what it had when the stream opened, plus what the stream has proposed
+//! since. Any leader would reject a batch that starts beyond that, whatever happens to earlier batches.
 
 use std::collections::VecDeque;
 

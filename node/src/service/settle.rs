@@ -1,4 +1,5 @@
-//! Settles as clients give them, and the reasons of failures in them.
+//! Converts client settle requests (ack, retry, release, extend, park) to commands, and deduplicates their
+//! failure reasons.
 
 use std::collections::BTreeMap;
 

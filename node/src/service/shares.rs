@@ -1,4 +1,5 @@
-//! What a namespace and a user may have of this node: whoever asks for more is slowed down.
+//! Applies per-namespace and per-user rate limits to requests, and provides their connection limits. Streams
+//! over a rate limit are throttled; single calls are rejected if they would wait more than a second.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! Whether there is room for something new, asked before it is proposed. What makes room is not asked:
-//! settling, purging, deleting and detaching go on until the end. So that they can, nothing of a settle is
-//! kept but what became of its messages.
+//! Checks disk space before proposing a command that stores new data.
+//!
+//! Settles, purges, deletes and detaches skip the check because they free space. When space is low, a
+//! settle's failure reasons are dropped and only its outcomes are stored.
 
 use quorate_machine::read;
 

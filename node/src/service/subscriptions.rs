@@ -1,4 +1,5 @@
-//! Subscriptions: making, changing, moving and listing them, and their parked messages.
+//! Subscription management (create, update, seek, pause, list, delete), and redrive or discard of parked
+//! messages.
 
 use quorate_machine::command::{CreateSub, DeleteSub, Pause, Seek, Unpark, UpdateSub};
 use quorate_machine::read::{self, ConsumerInfo, Obstacle, SubInfo};

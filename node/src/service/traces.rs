@@ -1,9 +1,11 @@
-//! What happens here to messages that belong to a trace, for whoever collects traces.
+//! Records distributed tracing spans for messages.
 //!
-//! A message belongs to one if its headers have a `traceparent` (W3C Trace Context) whose publisher records
-//! the trace. It then has these spans, all of them children of the publisher's: `store`, from the request
-//! until a majority has the message on disk; `deliver`, from then until a consumer has it; `settle`, from the
-//! consumer's word until that is stored, too.
+//! A message is traced if it has a sampled `traceparent` header (W3C Trace Context). It gets three spans, all
+//! children of the publisher's span:
+//!
+//! * `store`: from the publish request until a majority has the message on disk.
+//! * `deliver`: from then until the message is delivered to a consumer.
+//! * `settle`: from the consumer's settle request until the outcome is stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

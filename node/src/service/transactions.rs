@@ -1,4 +1,4 @@
-//! Transactions.
+//! Transactions: check preconditions, then settle, publish and write keys atomically.
 
 use bytes::Bytes;
 use quorate_machine::command::{Cancel, PublishTo, Put, Require, SettleLease, TakeParked, Transact};

@@ -1,4 +1,4 @@
-//! Compacting and scrubbing the files of a member.
+//! Runs compaction and scrubbing (integrity checks) on a member's files, and compacts members automatically.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Service {
             loop {
                 tokio::time::sleep(LOOK_INTERVAL).await;
                 if let Err(LeadError::Unfit(why)) = service.compact_one(above_bytes).await {
-                    tracing::warn!("{why}");
+                    tracing::warn!("automatic compaction failed: {why}");
                     tokio::time::sleep(FAILED_PAUSE).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Users, their tokens, and what they may do.
+//! Manages users, their tokens and their grants.
 
 use bytes::Bytes;
 use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User};
@@ -202,7 +202,8 @@ impl Service {
         };
         let bytes = password.expose().len();
         if !(PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&bytes) {
-            let problem = format!("{PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes, got {bytes}").into();
+            let problem =
+                format!("must be {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes, got {bytes}").into();
             return Err(Refusal::Invalid { field: "password", problem }.into());
         }
         let hash = self.0.proofs.passwords.hash(password).await;

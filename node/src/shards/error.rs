@@ -1,4 +1,4 @@
-//! Why a shard did not do what it was asked for.
+//! Errors from proposing to or reading from a shard.
 
 /// This node cannot carry out a request at this time. Nothing was done.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The shards that this node serves: each is one Raft group and what runs on its leader.
+//! Shards. A shard is one Raft group plus the tasks that run on its leader. A cluster has exactly one.
 
 pub mod delivery;
 pub mod error;

@@ -1,4 +1,4 @@
-//! One shard: where to propose, what to read, whom to deliver to.
+//! A handle to one shard: leader checks, command proposals and linearizable reads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The `Cluster` service.
+//! gRPC handlers for the `Cluster` service: membership, leadership, backups and maintenance.
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;

@@ -1,4 +1,4 @@
-//! The `Consumer` service.
+//! gRPC handler for the `Consumer` service: the stream that delivers and settles messages.
 
 use std::pin::Pin;
 
@@ -70,7 +70,7 @@ fn request_in(request: v1::ReceiveRequest) -> Result<consume::Request, Failure> 
         Some(Req::Credit(v1::Credit { credit })) => Ok(consume::Request::Credit(credit)),
         Some(Req::Detach(v1::Detach {})) => Ok(consume::Request::Detach),
         Some(Req::Attach(_)) | None => {
-            Err(Failure::invalid("after `attach` only settle, credit and detach may follow"))
+            Err(Failure::invalid("only `settle`, `credit` and `detach` requests may follow `attach`"))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Messages, leases and positions, in from the wire and out to it.
+//! Converts messages, leases and positions between protobuf and internal types.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -14,7 +14,7 @@ use crate::service::settle::Range;
 /// A stored message as the wire carries it.
 pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
     let message = Message::decode(stored)
-        .map_err(|e| Failure::internal(format!("a stored message cannot be decoded: {e}")))?;
+        .map_err(|e| Failure::internal(format!("failed to decode a stored message: {e}")))?;
     let headers = message.headers.into_iter().map(|h| v1::Header { name: h.name, value: h.value });
     Ok(v1::Message {
         id: message.id,

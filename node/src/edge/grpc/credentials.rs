@@ -1,4 +1,4 @@
-//! What the metadata of a call says of who asks.
+//! Extracts the caller's credentials from gRPC metadata or the TLS client certificate.
 
 use http::header::AUTHORIZATION;
 use tonic::Request;

@@ -1,4 +1,4 @@
-//! The `Kv` service.
+//! gRPC handlers for the `Kv` service: get, list and watch keys in the key-value store.
 
 use quorate_machine::read::KvEntry;
 use quorate_proto::v1;

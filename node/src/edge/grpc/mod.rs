@@ -1,4 +1,4 @@
-//! The public API over gRPC: parses requests, asks the [service](crate::service), and prints its answers.
+//! The public gRPC API. Decodes requests, calls the [service layer](crate::service) and encodes responses.
 
 mod cluster;
 mod consumer;

@@ -1,4 +1,4 @@
-//! The `Namespaces` service.
+//! gRPC handlers for the `Namespaces` service: namespaces and their quotas.
 
 use quorate_machine::command::Quotas;
 use quorate_machine::read::NamespaceInfo;

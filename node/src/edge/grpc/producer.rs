@@ -1,4 +1,4 @@
-//! The `Producer` service.
+//! gRPC handlers for the `Producer` service: the publish stream and the list of producer sessions.
 
 use std::pin::Pin;
 
@@ -33,7 +33,7 @@ impl Producer for Api {
         let share = self.share(&context, connection)?;
         let batches = requests(stream, |request: v1::PublishRequest| match request.request {
             Some(Req::Batch(batch)) => Ok(batch_in(batch)),
-            Some(Req::Open(_)) | None => Err(Failure::invalid("after `open` only `batch` may follow")),
+            Some(Req::Open(_)) | None => Err(Failure::invalid("only `batch` requests may follow `open`")),
         });
         let produced = self.0.produce(&context, open, batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;

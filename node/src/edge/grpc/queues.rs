@@ -1,4 +1,4 @@
-//! The `Queues` service.
+//! gRPC handlers for the `Queues` service: queue management and message inspection.
 
 use std::pin::Pin;
 

@@ -1,4 +1,4 @@
-//! The `Schedules` service.
+//! gRPC handlers for the `Schedules` service: messages published on a cron schedule.
 
 use quorate_proto::v1;
 use quorate_proto::v1::schedules_server::Schedules;

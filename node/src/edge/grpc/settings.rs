@@ -1,4 +1,4 @@
-//! Settings of queues and subscriptions, in from the wire and out to it.
+//! Converts queue and subscription settings between protobuf and internal types.
 
 use quorate_machine::command::{
     Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings, Start, StartKind,

@@ -1,4 +1,4 @@
-//! How gRPC tells an error: the code of its status, and the reason with its details.
+//! Maps service errors to gRPC status codes, with the reason code and details in `ErrorInfo`.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -48,29 +48,28 @@ impl Failure {
 
     /// A field has a value that this version does not know.
     pub fn not_known(field: &'static str, known: &str) -> Self {
-        let message = format!("{field}: not one that this version knows ({known})");
+        let message = format!("{field}: unsupported value (expected one of: {known})");
         Self::new(Description::new(Reason::Invalid, message).with([("field", &field)]))
     }
 
     /// Half-sent requests hold as much as they may, and did so for as long as one waits.
     pub fn too_much_half_sent() -> Self {
-        let message = "half-sent requests hold all the memory of this node that there is for them";
+        let message = "this node's memory limit for partially received requests is reached";
         Self::new(Description::new(Reason::Overloaded, message))
     }
 
     /// A request was begun and not finished.
     pub fn too_slow(bytes: usize, of_bytes: usize) -> Self {
-        let message =
-            format!("a message was begun and not finished in time: {bytes} of {of_bytes} bytes came");
+        let message = format!("timed out reading the request: received {bytes} of {of_bytes} bytes");
         let told = Description::new(Reason::Overloaded, message);
-        Self::new(told.action("send shorter messages, or over a faster connection"))
+        Self::new(told.action("send smaller messages, or use a faster connection"))
     }
 
     /// A request was opened and nothing followed.
     pub fn says_nothing(after: Duration) -> Self {
-        let message = format!("nothing was asked within {} s after the call was opened", after.as_secs());
+        let message = format!("no request received within {} s of opening the call", after.as_secs());
         let told = Description::new(Reason::Overloaded, message);
-        Self::new(told.action("send the request when the call is opened"))
+        Self::new(told.action("send the first request as soon as the call is open"))
     }
 
     /// What a request of a stream that cannot be read has for an answer; `None` if the client is gone.
@@ -78,9 +77,9 @@ impl Failure {
         let code = status.code();
         if status.get_details_error_info().is_some_and(|info| info.reason == Reason::Overloaded.name()) {
             let told = Description::new(Reason::Overloaded, status.message());
-            return Some(Self { code, told: told.action("send shorter messages, after a pause") });
+            return Some(Self { code, told: told.action("back off, then retry with smaller messages") });
         }
-        let says = format!("the request cannot be read: {}", status.message());
+        let says = format!("failed to decode the request: {}", status.message());
         let codes = [Code::OutOfRange, Code::InvalidArgument, Code::Internal, Code::Unimplemented];
         codes.contains(&code).then(|| Self::invalid(says))
     }
@@ -265,7 +264,7 @@ mod tests {
             &RemoveError::QuorumAtRisk { name: name(), rest: 2, answering: 1 },
             &RaiseError::NotRead { name: name(), id: 1, versions: Versions::OWN, to: 9 },
             &RaiseError::Silent { name: name(), id: 1, problem: String::new() },
-            &LeadError::Unfit(Unfit::new("n1", "has no vote yet")),
+            &LeadError::Unfit(Unfit::new("n1", "is not a voter yet")),
             &crate::service::error::QueryError::Internal(String::new()),
         ];
         let refusals = refusals();

@@ -1,4 +1,4 @@
-//! The `Subscriptions` service.
+//! gRPC handlers for the `Subscriptions` service: subscriptions, their consumers and parked messages.
 
 use quorate_machine::command::{Action, CreateSub, Pause, Seek, Selector, Unpark, UpdateSub};
 use quorate_machine::read::{ConsumerInfo, Obstacle, SubInfo};

@@ -1,4 +1,4 @@
-//! The `Transactions` service.
+//! gRPC handlers for the `Transactions` service: open a session and commit transactions.
 
 use prost::Message as _;
 use quorate_machine::command::{
@@ -67,7 +67,7 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
         ..
     } = request;
     let settle = settle.into_iter().map(|lease| {
-        let range = lease.range.ok_or_else(|| Failure::invalid("settle: a lease has no range"))?;
+        let range = lease.range.ok_or_else(|| Failure::invalid("settle: each lease requires a range"))?;
         Ok((lease.queue, lease.subscription, convert::range_in(range)))
     });
     Ok(Transaction {

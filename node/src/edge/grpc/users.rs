@@ -1,4 +1,4 @@
-//! The `Users` service.
+//! gRPC handlers for the `Users` service: users, tokens and permissions.
 
 use quorate_machine::command::{ApiToken, Grant, Permission, Resource};
 use quorate_machine::read::UserInfo;

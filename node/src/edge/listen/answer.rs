@@ -1,5 +1,5 @@
-//! The body of an answer. While it is not over, its connection is in use; a client that does not take it may
-//! be disconnected (see [`SendBudget`]).
+//! Wraps a response body to track delivery. The connection counts as active until the body ends, and a client
+//! that stops reading may be disconnected (see [`SendBudget`]).
 
 use std::pin::Pin;
 use std::sync::Arc;

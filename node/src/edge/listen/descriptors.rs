@@ -1,4 +1,4 @@
-//! How many files and connections a process may have open.
+//! Raises the open file limit and derives connection limits from it.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -22,13 +22,14 @@ pub fn raise() -> u64 {
     if before != hard
         && let Err(e) = setrlimit(Resource::Nofile, limits)
     {
-        tracing::warn!("the bound on open files was not raised: {e}");
+        tracing::warn!("failed to raise the open file limit: {e}");
     }
     let now = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     if now < FEW {
         tracing::warn!(
             open_files_max = now,
-            "few files and connections may be open; raise the hard limit (ulimit -Hn, LimitNOFILE=)"
+            "the open file limit is low and restricts connections; raise the hard limit (ulimit -Hn, \
+             LimitNOFILE=)"
         );
     }
     now

@@ -1,4 +1,4 @@
-//! A connection that ends when its slot is taken away, or when it does not say soon what it wants.
+//! Wraps a connection to close it when it loses its slot, or does not send its first bytes in time.
 
 use std::any::Any;
 use std::io;

@@ -1,5 +1,5 @@
-//! Serves on a listener until it is told to stop, within bounds: [`slots`] on connections, [`request`] on
-//! what a request may hold before it is complete.
+//! The accept loop and graceful shutdown. [`slots`] limits connections, and [`request`] limits the memory
+//! held by partially received requests.
 
 pub mod answer;
 pub mod descriptors;
@@ -72,7 +72,7 @@ async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo
     match tokio::time::timeout(SWEEP_INTERVAL, listener.accept()).await {
         Ok(Ok(io)) => return Some(io),
         Ok(Err(e)) => {
-            tracing::warn!("a connection was not accepted: {e}");
+            tracing::warn!("failed to accept a connection: {e}");
             tokio::time::sleep(ACCEPT_RETRY).await;
         }
         Err(_) => {}
@@ -90,7 +90,7 @@ pub async fn until_cut(stop: CancellationToken, server: impl Future<Output = Res
     tokio::select! {
         biased;
         served = server => if let Err(e) = served {
-            tracing::error!("serving has failed: {e}");
+            tracing::error!("server failed: {e}");
         },
         () = cut => {}
     }

@@ -1,11 +1,11 @@
-//! Bounds on a request before it is complete: on its bytes and on its time.
+//! Memory limits and timeouts for partially received requests.
 //!
-//! The server gathers a message of a request until its last byte is there. Each message that is not complete
-//! yet holds its whole length, which stands in its first bytes, against a budget of the node; where the
-//! budget is spent it is not read on, and after a while refused, or at once if another one of its connection
-//! waits already. A message that was begun has a deadline, and so has the first one of a request. So what
-//! half-sent requests take is bounded, whoever sends them, and no message waits for another that never ends.
-//! Short messages have a budget of their own: settles and reads go on beside large publishes.
+//! The server buffers each gRPC message until it is complete. An incomplete message reserves its full length,
+//! taken from its header, from a node-wide budget. When the budget is exhausted, reading pauses and the
+//! message is rejected after a timeout, or immediately if another message on the same connection is already
+//! waiting. A started message must complete by a deadline, and a call's first message must start by one. This
+//! bounds memory use and prevents a stalled sender from blocking others indefinitely. Small messages have a
+//! separate budget, so large publishes do not block acks and reads.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Bodies that come in pieces, late, or not at all.
+//! Tests for request bodies that arrive in fragments, late, or never.
 
 use futures::StreamExt as _;
 use futures::stream::{iter, pending};
@@ -112,7 +112,7 @@ async fn who_waits_for_the_budget_for_too_long_is_refused() {
     assert_eq!(now(&mut first).await, [99]);
     let (took, says) = refused(&mut gathered(half(), &budgets)).await;
     assert!(took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT, "{took:?}");
-    assert!(says.contains("half-sent"), "{says}");
+    assert!(says.contains("partially received"), "{says}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +126,7 @@ async fn of_one_connection_one_message_waits() {
     let mut waits = on_connection(half(), &budgets, one.clone());
     assert!(now(&mut waits).await.is_empty());
     let (took, says) = refused(&mut on_connection(half(), &budgets, one.clone())).await;
-    assert!(took < Duration::from_millis(10) && says.contains("half-sent"), "{took:?}: {says}");
+    assert!(took < Duration::from_millis(10) && says.contains("partially received"), "{took:?}: {says}");
     let (took, _) = refused(&mut on_connection(half(), &budgets, other)).await;
     assert!(took >= BUDGET_TIMEOUT, "another connection's: {took:?}");
     drop(waits);
@@ -145,9 +145,9 @@ async fn a_message_that_was_begun_has_a_deadline_and_between_messages_there_is_n
     let (took, _) = refused(&mut gathered(vec![message(LONG)[..9].to_vec()], &budgets)).await;
     assert!(took > Duration::from_secs(60), "a long one has longer: {took:?}");
     let (took, says) = refused(&mut gathered(Vec::new(), &budgets)).await;
-    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("nothing was asked"), "{took:?}, {says}");
+    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"), "{took:?}, {says}");
     let (took, says) = refused(&mut gathered(vec![Vec::new()], &budgets)).await;
-    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("nothing was asked"), "an empty piece: {says}");
+    assert!(took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"), "an empty piece: {says}");
     let mut between = gathered(vec![message(500)], &budgets);
     assert_eq!(now(&mut between).await, [505]);
     assert!(tokio::time::timeout(Duration::from_secs(86_400), next(&mut between)).await.is_err());

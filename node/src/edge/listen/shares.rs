@@ -1,4 +1,4 @@
-//! On how many connections somebody has streams open: a user, or whoever works in a namespace.
+//! Counts connections with open streams per user and per namespace, to enforce connection limits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

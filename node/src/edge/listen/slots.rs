@@ -1,9 +1,9 @@
-//! A bound on the connections of one port.
+//! Limits the number of connections on one port.
 //!
-//! Each connection has a slot. When all are taken, a new connection takes the slot of the one that has been
-//! idle for longest: it has no call open, so that its client loses nothing but has to connect again. If none
-//! is idle, the new one is closed. So neither connections that say nothing nor any number of them keep others
-//! out, and the ports do not take each other's descriptors.
+//! Each connection holds a slot. When all slots are taken, a new connection evicts the longest-idle one,
+//! which has no open call, so its client only has to reconnect. If no connection is idle, the new one is
+//! closed. Idle connections therefore cannot lock out other clients, and one port cannot use up another's
+//! file descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Table {
     fn end_idle(&mut self, now: Instant) -> bool {
         let Some((since, id)) = self.idle.pop_first() else { return false };
         if let Some(open) = self.open.remove(&id) {
-            tracing::debug!(idle = ?now.duration_since(since), "an idle connection is closed");
+            tracing::debug!(idle = ?now.duration_since(since), "closing idle connection");
             open.ending.end();
         }
         true
@@ -127,7 +127,7 @@ impl Table {
         if self.told.is_none_or(|told| now.duration_since(told) >= TELL_INTERVAL) {
             self.told = Some(now);
             let refused = std::mem::take(&mut self.refused);
-            tracing::warn!(max, refused, "all connections for {whose} are in use: new ones are closed");
+            tracing::warn!(max, refused, "connection limit reached for {whose}: closing new connections");
         }
     }
 }

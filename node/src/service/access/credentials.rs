@@ -1,4 +1,4 @@
-//! What a request says of who asks.
+//! Request credentials: tokens, passwords and client certificates.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
-//! Tokens that another service signs (JWT, RFC 7519): whom their issuer names is a user of that name.
+//! JWT authentication (RFC 7519). The `sub` claim names the Quorate user.
 //!
-//! A token is verified once, and then known by its hash as long as the issuer's keys stay the same.
+//! Verified tokens are cached by hash until the issuer's keys change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ impl Fetched {
         let new = parse(text)?;
         let mut keys = self.keys.lock();
         if **keys != new {
-            tracing::info!("the issuer of tokens has other keys, and they apply from now on");
+            tracing::info!("loaded new JWT signing keys from the issuer");
             *keys = Arc::new(new);
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Fetched {
 
 fn parse(text: &[u8]) -> Result<JwkSet, String> {
     let keys: JwkSet = serde_json::from_slice(text).map_err(|e| e.to_string())?;
-    if keys.keys.is_empty() { Err("there is no key in it".into()) } else { Ok(keys) }
+    if keys.keys.is_empty() { Err("the JWKS contains no keys".into()) } else { Ok(keys) }
 }
 
 enum Source {
@@ -140,7 +140,7 @@ impl Jwt {
                     let text = std::fs::read(&path).map_err(|e| Error::of(&path, e))?;
                     parse(&text).map_err(|problem| Error::of(&path, problem))
                 };
-                Source::File(Live::new("keys of the issuer of tokens", [file.as_path()], read)?)
+                Source::File(Live::new("JWT signing keys", [file.as_path()], read)?)
             }
         };
         Ok(Self { issuer, keys, known: Mutex::default() })

@@ -1,9 +1,10 @@
-//! Who asks, and what they may do.
+//! Authentication and authorization.
 //!
-//! As long as there are no users, everybody may do everything. From the first user on, each request says who
-//! asks ([`credentials`]); the node looks that up in the state (`authenticate.rs`) and compares what is asked for
-//! with the user's grants ([`Principal::permit`]). A command carries the revision of the user by which it was
-//! permitted, and is refused if that is not the last one when it is applied.
+//! Until the first user is created, every authenticated request is allowed, and authentication is required
+//! only if a bootstrap token is set. After that, each request must carry [`credentials`]. The node verifies
+//! them against the replicated state (`authenticate.rs`) and checks the operation against the user's grants
+//! ([`Principal::permit`]). A command carries the revision of the user record that authorized it, and is
+//! rejected if the user has changed by the time it is applied.
 
 pub mod credentials;
 pub mod jwt;

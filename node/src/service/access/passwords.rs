@@ -1,5 +1,5 @@
-//! Passwords: argon2id with 19 MiB and two passes, the first choice of OWASP's Password Storage Cheat Sheet.
-//! That takes some 20 ms of a core, so one is looked at at a time, and what was right is remembered.
+//! Password hashing with argon2id (19 MiB, two passes), as OWASP's Password Storage Cheat Sheet recommends. A
+//! hash takes about 20 ms of CPU, so hashes run one at a time and successful verifications are cached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::credentials::Secret;
 /// Memory of one look, in KiB.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
-/// So many are looked at at once.
+/// Maximum concurrent password verifications.
 const LOOKS_MAX: usize = 1;
 /// So many wait for that; more are refused.
 const WAITING_MAX: usize = 64;

@@ -1,4 +1,4 @@
-//! What each operation needs, and whether a user's grants give it.
+//! Maps each operation to the permissions it requires, and checks them against the user's grants.
 
 use bytes::Bytes;
 use quorate_machine::command::{

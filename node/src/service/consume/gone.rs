@@ -1,4 +1,4 @@
-//! What is over for a consumer before its news say so.
+//! Tracks leases that a settle response reported as revoked, so that a late notification cannot deliver them.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
-//! Schedules: messages that are published again and again, each time once.
+//! Schedules: publish a message on a cron expression, once per occurrence.
 //!
-//! A schedule is a key of the KV that only the node writes. Whoever leads publishes what is due and writes
-//! when the next one is, in a transaction that requires the key as it was read ([`publish`]). So each time
-//! has one message, whoever leads, and no entry says anything that the state machine does not know already:
-//! `docs/adr/012-schedules.md`.
+//! A schedule is stored under a reserved key in the key-value store. The leader publishes a due message and
+//! writes the next due time in one transaction, conditional on the key's version ([`publish`]). Each
+//! occurrence therefore produces one message even across leader changes, and the state machine needs no
+//! schedule-specific command. See `docs/adr/012-schedules.md`.
 
 mod publish;
 mod row;
@@ -83,7 +83,7 @@ impl Service {
                 None => (timetable.after(self.shard(context)?.time.now_ms()).unwrap_or_default(), 0),
             };
             if next_ms == 0 {
-                let problem = format!("{cron:?} is never due");
+                let problem = format!("{cron:?} never matches a future time");
                 return Err(Refusal::Invalid { field: "cron", problem: problem.into() }.into());
             }
             let (cron, time_zone, queue) = (cron.clone(), time_zone.clone(), queue.clone());

@@ -1,4 +1,4 @@
-//! Publishing what is due, on the leader.
+//! The leader's task that publishes the messages of due schedules.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +69,7 @@ async fn keep(service: Service, shard: Shard) {
                 continue;
             }
             Err(e) => {
-                tracing::warn!("the schedules cannot be read: {e:?}");
+                tracing::warn!("failed to read schedules: {e:?}");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
@@ -133,7 +133,7 @@ async fn all_of(
         let last = page.last().map(|entry| entry.key.clone());
         for KvEntry { key, version, value, .. } in page {
             let Ok(row) = Row::decode(value) else {
-                tracing::error!(namespace, key, "a schedule cannot be read");
+                tracing::error!(namespace, key, "failed to decode a schedule");
                 continue;
             };
             match row.next_ms {
@@ -192,7 +192,7 @@ async fn publish(service: &Service, shard: &Shard, due: Due, told: &mut Told) ->
         Err(CommandError::Refused(Refusal::PreconditionFailed { .. }) | CommandError::Unknown) => false,
         Err(e) => {
             if told.insert((namespace.clone(), name.clone(), due_ms)) {
-                tracing::warn!(namespace, schedule = name, "nothing is published: {e:?}");
+                tracing::warn!(namespace, schedule = name, "scheduled publish failed, will retry: {e:?}");
             }
             // The times before are over.
             told.retain(|(of, other, at)| (of, other) != (&namespace, &name) || *at == due_ms);

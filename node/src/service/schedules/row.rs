@@ -1,4 +1,4 @@
-//! A schedule as the KV has it.
+//! The stored form of a schedule in the key-value store.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -46,9 +46,9 @@ pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
 pub(super) fn check_message(message: &Bytes) -> Result<(), Refusal> {
     Refusal::unless_at_most("message", message.len(), MESSAGE_BYTES_MAX, "bytes")?;
     let invalid = |problem: &str| Refusal::Invalid { field: "message", problem: problem.into() };
-    let message = Message::decode(message.clone()).map_err(|_| invalid("it cannot be read"))?;
+    let message = Message::decode(message.clone()).map_err(|_| invalid("cannot be decoded"))?;
     if !message.id.is_empty() || message.deliver_at_ms != 0 {
-        return Err(invalid("it is published many times: it has neither an id nor a time of its own"));
+        return Err(invalid("must not have an id or a delivery time, because it is published repeatedly"));
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! When a schedule is due: a cron expression in a time zone.
+//! Computes a schedule's next due time from its cron expression and time zone.
 //!
-//! Where clocks are put forward, a time that does not exist is the first moment after the gap. Where they are
-//! put back, a time that comes twice counts once; what repeats every hour or minute goes on through both.
-//! The rules of time zones are compiled in, so that all nodes of one version have the same.
+//! When daylight saving time skips a local time, the schedule fires at the first moment after the gap. When a
+//! local time occurs twice, it fires once, but hourly and per-minute schedules keep firing through both. The
+//! time zone database is compiled in, so all nodes of one release agree.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds};
@@ -27,8 +27,9 @@ impl Timetable {
         let parser = CronParser::builder().seconds(Seconds::Optional).build();
         let cron = parser.parse(cron).map_err(|e| invalid("cron", format!("{cron:?}: {e}")))?;
         let zone = if zone.is_empty() { "UTC" } else { zone };
-        let zone = TimeZone::get(zone)
-            .map_err(|_| invalid("time_zone", format!("{zone:?} is no time zone, such as Europe/Berlin")))?;
+        let zone = TimeZone::get(zone).map_err(|_| {
+            invalid("time_zone", format!("unknown time zone {zone:?}; use a name like Europe/Berlin"))
+        })?;
         Ok(Self { cron, zone })
     }
 

@@ -1,4 +1,4 @@
-//! The consumers of a shard, and how the news get to their streams.
+//! Tracks a shard's consumer sessions and routes lease notifications to their streams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

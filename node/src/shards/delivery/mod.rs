@@ -1,8 +1,8 @@
-//! The leader's shell: acts on the effects of applied entries.
+//! Leader-side tasks that act on the effects of applied log entries.
 //!
-//! The machine decides who holds what; this only carries the news to the consumers' streams, lets time pass
-//! (`ticker`) and ends sessions whose consumers do not come back (`sessions`). Losing any of it loses
-//! nothing: a consumer that resumes its session gets its leases again from the state.
+//! The state machine assigns messages to consumers. This module notifies the consumers' streams, advances
+//! replicated time (`ticker`) and expires disconnected sessions (`sessions`). None of its state needs to be
+//! durable: a consumer that resumes its session gets its leases back from the replicated state.
 
 mod hub;
 mod sessions;

@@ -1,8 +1,8 @@
-//! Looks after the sessions of consumers that went away: soon they are handed no more messages, which nobody
-//! would see, and they end if nobody comes back in time.
+//! Handles disconnected consumers: stops assigning messages to them after a short delay, and ends their
+//! sessions when the session timeout expires.
 //!
-//! The timers are the leader's own; only the end is an entry. It names the generation that was lost, so a
-//! session that was resumed meanwhile lives on.
+//! The timers are local to the leader; only the resulting commands are replicated. They name the disconnected
+//! session generation, so they do not affect a session that has since been resumed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
 fn adopt(hub: &Hub, replica: &Replica) {
     let stored = match quorate_machine::read::consumers(&replica.state().read()) {
         Ok(stored) => stored,
-        Err(e) => return tracing::error!("the sessions cannot be read: {e}"),
+        Err(e) => return tracing::error!("failed to read consumer sessions: {e}"),
     };
     for session in stored {
         hub.expect(session.consumer, session.generation, session.session_timeout_ms);

@@ -1,4 +1,4 @@
-//! What the hub knows of sessions, without a replica.
+//! Tests of the hub's session tracking, without a Raft replica.
 
 use std::time::Duration;
 

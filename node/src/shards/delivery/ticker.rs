@@ -1,5 +1,5 @@
-//! Lets replicated time pass: when the earliest deadline has come, or when nothing was stamped for long, the
-//! leader proposes a tick.
+//! Advances replicated time. The leader proposes a tick when the earliest deadline is due, or when the log
+//! has had no new timestamp for a while.
 
 use std::sync::Arc;
 use std::time::Duration;

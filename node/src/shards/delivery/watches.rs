@@ -1,4 +1,4 @@
-//! Who waits for a key of the KV to change.
+//! Wakes clients that are watching a key in the key-value store when it changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

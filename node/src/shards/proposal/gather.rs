@@ -1,4 +1,4 @@
-//! What goes into an entry: commands in the order in which they came, up to its bounds.
+//! Batches commands into a log entry in arrival order, up to the entry's size limits.
 
 use std::collections::VecDeque;
 use std::time::Duration;

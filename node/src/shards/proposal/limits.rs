@@ -1,4 +1,4 @@
-//! Bounds of the proposer.
+//! The proposer's queue, batch size and timeout limits.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! From commands to log entries: what arrives while earlier entries are under way shares the next entry.
+//! The proposer batches commands into Raft log entries.
 //!
-//! What somebody waits for does not linger: an idle proposer sends one command at once, a busy one packs what
-//! has gathered. So latency is lowest when it is quiet and batches form by themselves under load. Only what
-//! nobody waits for is held back for a moment, since an entry of its own costs as much as one of a thousand
-//! commands ([`Urgency`]).
+//! An idle proposer sends a command immediately; commands that arrive while earlier entries are in flight
+//! share the next entry. This gives low latency when idle and larger batches under load. Only commands that
+//! no caller is waiting for are delayed briefly ([`Urgency`]), because an entry with one command costs about
+//! as much as an entry with a thousand.
 
 mod gather;
 mod limits;

@@ -1,35 +1,32 @@
-//! The time that entries are stamped with.
+//! Replicated time: the timestamps that the leader writes into log entries.
 //!
-//! Leases, retries and expiry follow replicated time, so one node with a wrong clock must not move it for
-//! all. The rule:
+//! Leases, retries and expiry use replicated time, so one node's wrong clock must not shift it. The rules:
 //!
-//! * **While one node leads**, time follows its monotonic clock and is drawn towards its wall clock, by a
-//!   tenth of the time that passes at most. A jump of the wall clock moves nothing at once, and time never
-//!   stands still.
-//! * **A new leader goes on** from the last stamp that it applied, plus what has passed since then by its own
-//!   monotonic clock. Its wall clock decides nothing at that moment. A stamp that got here late counts for no
-//!   less than the one before it and nine tenths of the time since, since that much passes at least.
-//! * **A process that does not know what time it is** asks the voters: if it leads before it has applied a
-//!   stamp of the term that is under way, time steps forward to what the clocks of a majority have reached.
-//!   So a cluster that was down for days, and one that is new, get their time right with their first leader.
-//!   One of its electors may be far behind, so it looks again when it first hears another voter.
-//! * **A leader stamps something** every [`STAMP_AGE_MS_MAX`] at the latest, so that the last stamp says what
-//!   time it is to whoever comes next, also where nothing happens.
-//! * **A read counts [`UNSTAMPED_MS_MAX`] beyond the last stamp at most**, since the next leader may not take
-//!   the same step. After a longer step it waits for the stamp.
+//! * **Under a stable leader**, time follows the leader's monotonic clock and slews towards its wall clock by
+//!   at most 10% of elapsed time. A wall clock jump has no immediate effect, and time never stops.
+//! * **A new leader continues** from the last timestamp it applied, plus the monotonic time elapsed since.
+//!   Its wall clock is ignored at that point. A timestamp that arrives late counts as at least the previous
+//!   one plus 90% of the time elapsed since, which is the slowest that replicated time can run.
+//! * **A leader with no recent timestamp** consults the voters. If it has not yet applied a timestamp from a
+//!   then-current term, time steps forward to the value that a majority of their clocks have reached. This
+//!   gives a new cluster, or one that was down for days, the correct time. A voter that elected it may be far
+//!   behind, so it checks again when it first hears from each other voter.
+//! * **The leader writes a timestamp** at least every [`STAMP_AGE_MS_MAX`], so that its successor has a
+//!   recent one even if the cluster is idle.
+//! * **A read uses a time at most [`UNSTAMPED_MS_MAX`] past the last timestamp**, because the next leader may
+//!   not take the same step. After a larger step, the read waits for a new timestamp.
 //!
-//! What follows from it:
+//! Consequences:
 //!
-//! * Nothing expires because a running leader's clock is wrong, or because the next leader's is.
-//! * At a change of leaders time falls behind by as much as the last stamp needed to be applied and seen,
-//!   which is [`LOOK_INTERVAL`] and what replication takes: a quarter of a second in a cluster that works. So
-//!   a step to a right clock later on is no larger, and nothing is due earlier than that.
-//! * Where replicated time is wrong, because a majority had wrong clocks after an outage of the whole
-//!   cluster, it takes ten times the error to get right; meanwhile time runs at 90 to 110 % and every
-//!   deadline is still met by that time. Clocks that are mended and a restart of all nodes bring it forward
-//!   at once; nothing ever brings it back.
-//! * One clock that is behind has the same effect if the first leader needs its vote, and never hears enough
-//!   other voters: of two clocks that differ, the earlier one does less harm.
+//! * Nothing expires because the current or the next leader's clock is wrong.
+//! * On a leader change, time falls behind by the delay in applying and observing the last timestamp:
+//!   [`LOOK_INTERVAL`] plus replication latency, or up to 250 ms in a healthy cluster. A later step to a
+//!   correct clock is no larger, so no deadline fires more than that early.
+//! * If replicated time is wrong because a majority had wrong clocks after a full outage, correcting it takes
+//!   ten times the error. Meanwhile it runs at 90% to 110% speed, and deadlines still follow it. Fixing the
+//!   clocks and restarting all nodes steps it forward immediately; it never steps back.
+//! * A single slow clock has the same effect if the first leader needs that node's vote and never hears from
+//!   enough other voters: when two clocks differ, the earlier one is the safer choice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +99,7 @@ impl LeaderTime {
             tracing::warn!(
                 now_ms,
                 wall_ms,
-                "the clock of this leader and the time of the entries differ; look at the nodes' clocks"
+                "the leader's wall clock differs from replicated time; check the clocks on all nodes"
             );
         }
         now_ms
