@@ -1,9 +1,9 @@
-//! The digest of the whole state (P10), kept up as rows change and never by a scan.
+//! The digest of the whole state, used to compare replicas (P10). It is updated as rows change, never by a
+//! scan.
 //!
-//! It is the sum, wrapping at 2^128, of the xxh3-128 of every row: a sum does not depend on the order in
-//! which rows were written, and a row is taken out by subtracting it. Left out are the digest's own row, and
-//! the bodies: hashing them a second time would cost as much as storing them, and each chunk row holds its
-//! body's hash.
+//! The digest is the sum, modulo 2^128, of the xxh3-128 of every row. A sum does not depend on write order,
+//! and a row is removed by subtracting its hash. The digest's own row is excluded. So are message bodies:
+//! hashing them again would cost as much as storing them, and each chunk row already holds its body's hash.
 
 use std::cell::{Cell, RefCell};
 
@@ -131,7 +131,7 @@ impl<'a, S: Store> Digested<'a, S> {
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
         // A row that cannot be read is the store's to report.
         if CHECKS_WRITES && matches!(self.store.get(key), Ok(Some(_))) {
-            return Err(contradiction("is there already", key));
+            return Err(contradiction("already exists", key));
         }
         self.replace(key, None, value)
     }
@@ -147,7 +147,7 @@ impl<'a, S: Store> Digested<'a, S> {
     /// Removes a row whose value is known.
     pub(crate) fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
         if CHECKS_WRITES && self.store.get(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
-            return Err(contradiction("is not what it was", key));
+            return Err(contradiction("has an unexpected value", key));
         }
         self.subtract(key, old);
         self.touch(old.len());
@@ -307,7 +307,7 @@ pub fn recount(store: &impl Read) -> Result<[u8; 16], StoreError> {
 /// Rows that do not go together: the disk holds an older one than it was given, which no checksum tells, or
 /// the machine has a bug.
 fn contradiction(what: &str, key: &Key) -> StoreError {
-    StoreError(format!("the state is damaged: the row {} {what}", key.escape_ascii()))
+    StoreError(format!("corrupt state: row {} {what}", key.escape_ascii()))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! What the leader's shell has to do after an entry. Effects are data: followers drop them, and a new leader
-//! gets them again from the state when consumers resume their sessions.
+//! Side effects that the leader must perform after applying an entry. Effects are plain data: followers
+//! discard them, and a new leader derives them again from the state when consumers resume their sessions.
 
 /// Stands for a key of the KV in [`Effect::KvChanged`]. Who waits for another key of the same hash looks once
 /// too often.

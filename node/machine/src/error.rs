@@ -1,4 +1,4 @@
-//! How an operation ends that is not carried out.
+//! The error type of an operation: either a rejected command or a store failure.
 
 use crate::reply::{Refusal, Reply};
 use crate::store::StoreError;

@@ -1,7 +1,8 @@
-//! Ids of messages: unique in a queue as long as some subscription is not done with the message.
+//! Message ids, used for deduplication. An id is unique in a queue until every subscription has finished with
+//! the message.
 //!
-//! An id points to the last message that had it, until that is deleted. Whether the message is still in the
-//! queue is looked up when somebody asks: leaving it costs nothing.
+//! An id points to the last message that used it, until that message is deleted. Whether the message is still
+//! in the queue is checked at lookup, so completing a message needs no index update.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

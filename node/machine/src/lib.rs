@@ -1,22 +1,21 @@
-//! The replicated state machine: a pure function from a store and an entry of the log to replies and effects.
+//! The replicated state machine: a pure function from a store and a log entry to replies and effects.
 //!
-//! **Determinism.** Every node applies the same entries in the same order and must end with the same rows,
-//! byte for byte (P10). So nothing here reads a clock (time is a number in the entry), draws randomness,
-//! iterates a hash map, uses floats, or does I/O other than through the [`store::Store`] it is given; and
-//! nothing is kept in memory between two entries. Effects and replies follow from the rows and the entry
-//! alone.
+//! **Determinism.** Every node applies the same entries in the same order and must end with byte-identical
+//! rows (P10). Nothing here reads a clock (the entry carries the time), uses randomness or floats, iterates a
+//! hash map, or does I/O except through the given [`store::Store`]. Nothing is kept in memory between
+//! entries. Effects and replies depend only on the rows and the entry.
 //!
-//! **Totality.** Whatever the bytes of an entry are, [`apply`] answers: a panic here would be a panic of
-//! every node. What this program cannot read is never skipped: it is an error of its own ([`versions`]) and
-//! changes nothing.
+//! **Totality.** [`apply`] returns for any input bytes, because a panic here would crash every node. An entry
+//! that this build cannot read is never skipped: it yields a distinct error ([`versions`]) and changes
+//! nothing.
 //!
-//! **Work per run.** Positions that share a fate share a row: a publish is one chunk, a lease of consecutive
-//! messages is one run. No path from publish to acknowledgement does work for each message, unless the
-//! message asks for it with a key, a time or a priority.
+//! **Work per run.** Consecutive positions in the same state share a row: a publish is one chunk, and a lease
+//! of consecutive messages is one run. No path from publish to acknowledgement does per-message work, unless
+//! the message has a key, a time or a priority.
 //!
-//! Where to look: [`tables`] is the schema; [`validate()`] says what a command may say; `ops/` has one file for
-//! each verb; `subs/` is what happens to messages inside a subscription; [`read`] has the questions;
-//! [`check`] states every invariant.
+//! Layout: [`tables`] is the schema; [`validate()`] validates commands; `ops/` has one file per operation;
+//! `subs/` implements the message lifecycle within a subscription; [`read`] has the queries; [`check`]
+//! verifies every invariant.
 
 mod acts;
 mod apply;

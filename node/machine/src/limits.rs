@@ -1,4 +1,4 @@
-//! What the machine alone is bound by, with its unit in its name. What clients are bound by, too, is
+//! Limits internal to the state machine, each with its unit in its name. Limits shared with clients are in
 //! [`quorate_terms::limits`].
 
 pub use quorate_terms::limits::*;

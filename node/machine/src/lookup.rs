@@ -1,4 +1,4 @@
-//! Finding what a command names.
+//! Resolves the names in a command to ids and rows.
 
 use crate::error::Stop;
 use crate::limits::START_AHEAD_MS_MAX;
@@ -39,7 +39,7 @@ pub(crate) fn sub(rows: &impl Read, queue: QueueId, name: &str) -> Result<SubId,
 
 /// The subscriptions of a queue, in order of their names.
 pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubId)>, StoreError> {
-    let unreadable = || StoreError("a subscription's name cannot be read".into());
+    let unreadable = || StoreError("cannot decode a subscription name".into());
     let names = key::of_queue(Table::SubName, queue);
     let (mut found, mut from) = (Vec::new(), names.clone());
     while let Some((row, value)) = rows.first(&from, &names.end())? {
@@ -58,6 +58,6 @@ pub(crate) fn has_come(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());
     }
-    let problem = "the time has not come: begin at the latest message, or when it has".into();
+    let problem = "the time is in the future; use an earlier time or start at the latest message".into();
     Err(Refusal::Invalid { field: "start", problem })
 }

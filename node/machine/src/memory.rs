@@ -1,4 +1,4 @@
-//! A store in memory: for tests, and for the simulator's models.
+//! An in-memory store for tests and the simulator's models.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

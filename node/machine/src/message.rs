@@ -1,4 +1,4 @@
-//! A message as the state keeps it. The encoding is frozen like the commands'.
+//! The stored form of a message. Its encoding is frozen, like that of commands.
 
 use bytes::Bytes;
 

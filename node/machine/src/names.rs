@@ -1,4 +1,4 @@
-//! What names there can be. Whoever has a name of these types knows that it keeps to the rule.
+//! Validated name types. A value of one of these types always satisfies its naming rule.
 
 use quorate_terms::names::is_name;
 
@@ -28,7 +28,7 @@ impl<'a> Name<'a> {
         if is_name(name) && name.len() <= NAME_BYTES_MAX {
             return Ok(Self(name));
         }
-        let rule = "characters of a-z A-Z 0-9 . _ -, the first a letter or a digit";
+        let rule = "characters from a-z A-Z 0-9 . _ - and start with a letter or a digit";
         let problem = format!("{} must be 1 to {NAME_BYTES_MAX} {rule}", shown(name));
         Err(Refusal::Invalid { field, problem: problem.into() })
     }
@@ -40,7 +40,7 @@ impl<'a> Name<'a> {
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
-        Self::of("name", name).map_err(|refusal| StoreError(format!("a stored name: {refusal}")))
+        Self::of("name", name).map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {
@@ -57,13 +57,13 @@ impl<'a> ProducerName<'a> {
         if (1..=PRODUCER_NAME_BYTES_MAX).contains(&name.len()) {
             return Ok(Self(name));
         }
-        let problem = format!("{} bytes, and it must be 1 to {PRODUCER_NAME_BYTES_MAX}", name.len());
+        let problem = format!("got {} bytes, must be 1 to {PRODUCER_NAME_BYTES_MAX}", name.len());
         Err(Refusal::Invalid { field: "session", problem: problem.into() })
     }
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
-        Self::of(name).map_err(|refusal| StoreError(format!("a stored producer: {refusal}")))
+        Self::of(name).map_err(|refusal| StoreError(format!("invalid stored producer name: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {
@@ -77,7 +77,7 @@ pub(crate) struct SessionName<'a>(&'a [u8; SESSION_NAME_BYTES]);
 
 impl<'a> SessionName<'a> {
     pub(crate) fn of(name: &'a [u8]) -> Result<Self, Refusal> {
-        let problem = || format!("{} bytes, and it must be {SESSION_NAME_BYTES}", name.len());
+        let problem = || format!("got {} bytes, must be {SESSION_NAME_BYTES}", name.len());
         let fits =
             name.try_into().map_err(|_| Refusal::Invalid { field: "session", problem: problem().into() });
         fits.map(Self)
@@ -85,7 +85,7 @@ impl<'a> SessionName<'a> {
 
     /// A name that a row has.
     pub(crate) fn stored(name: &'a [u8]) -> Result<Self, StoreError> {
-        Self::of(name).map_err(|refusal| StoreError(format!("a stored consumer: {refusal}")))
+        Self::of(name).map_err(|refusal| StoreError(format!("invalid stored consumer session: {refusal}")))
     }
 
     pub(crate) fn bytes(self) -> &'a [u8] {
@@ -102,13 +102,13 @@ impl<'a> KvKey<'a> {
         if (1..=KV_KEY_BYTES_MAX).contains(&key.len()) {
             return Ok(Self(key));
         }
-        let problem = format!("{} bytes, and it must be 1 to {KV_KEY_BYTES_MAX}", key.len());
+        let problem = format!("got {} bytes, must be 1 to {KV_KEY_BYTES_MAX}", key.len());
         Err(Refusal::Invalid { field: "key", problem: problem.into() })
     }
 
     /// A key that a row has.
     pub(crate) fn stored(key: &'a str) -> Result<Self, StoreError> {
-        Self::of(key).map_err(|refusal| StoreError(format!("a stored key: {refusal}")))
+        Self::of(key).map_err(|refusal| StoreError(format!("invalid stored key: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {

@@ -1,4 +1,4 @@
-//! What a namespace may have, where an administrator has said so.
+//! Enforces the namespace quotas that an administrator has set.
 
 use crate::reply::Refusal;
 use crate::store::{Read, StoreError};

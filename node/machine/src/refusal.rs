@@ -1,4 +1,4 @@
-//! Why a command is refused, with the facts.
+//! The reasons for rejecting a command, with their details.
 
 /// What is wrong with a field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +14,7 @@ pub enum Problem {
         unit: &'static str,
     },
     /// It is outside of a range.
-    #[error("must be within {min} to {max}, got {found}")]
+    #[error("must be between {min} and {max}, got {found}")]
     NotWithin {
         /// What was given.
         found: u64,
@@ -73,10 +73,10 @@ pub enum Refusal {
         problem: Problem,
     },
     /// No such namespace.
-    #[error("there is no namespace {0:?}")]
+    #[error("namespace {0:?} does not exist")]
     UnknownNamespace(String),
     /// There is a namespace of that name.
-    #[error("there is a namespace {0:?} already")]
+    #[error("namespace {0:?} already exists")]
     NamespaceExists(String),
     /// A namespace with queues or keys is not deleted.
     #[error("the namespace is not empty: queues: {queues}, keys: {keys}")]
@@ -87,7 +87,7 @@ pub enum Refusal {
         keys: u64,
     },
     /// A quota of the namespace is reached.
-    #[error("the quota of the namespace is reached: {what}, at most {limit}")]
+    #[error("namespace quota exceeded: {what}, at most {limit}")]
     QuotaReached {
         /// What there would be too much of.
         what: &'static str,
@@ -95,34 +95,34 @@ pub enum Refusal {
         limit: u64,
     },
     /// No such queue.
-    #[error("there is no queue {0:?}")]
+    #[error("queue {0:?} does not exist")]
     UnknownQueue(String),
     /// No such subscription.
-    #[error("there is no subscription {0:?}")]
+    #[error("subscription {0:?} does not exist")]
     UnknownSubscription(String),
     /// A queue of that name exists with other settings.
-    #[error("a queue {0:?} exists with other settings")]
+    #[error("queue {0:?} already exists with different settings")]
     QueueExists(String),
     /// A subscription of that name exists with other settings.
-    #[error("a subscription {0:?} exists with other settings")]
+    #[error("subscription {0:?} already exists with different settings")]
     SubscriptionExists(String),
     /// No such user.
-    #[error("there is no user {0:?}")]
+    #[error("user {0:?} does not exist")]
     UnknownUser(String),
     /// The user has no such token.
     #[error("the user has no token {0:?}")]
     UnknownToken(String),
     /// There is a user of that name.
-    #[error("there is a user {0:?} already")]
+    #[error("user {0:?} already exists")]
     UserExists(String),
     /// Nobody would be left who may do everything and can prove who it is.
-    #[error("nobody would be left who may do everything")]
+    #[error("the change would leave the cluster without an administrator")]
     LastAdmin,
     /// The user, or what it may do, was changed since it was looked at.
-    #[error("the user was changed meanwhile")]
+    #[error("the user was modified concurrently")]
     AccessChanged,
     /// The settings were changed since they were read.
-    #[error("the settings were changed meanwhile: revision {current}, not {given}")]
+    #[error("the settings were modified concurrently: the revision is {current}, not {given}")]
     RevisionChanged {
         /// The revision in the command.
         given: u64,
@@ -130,7 +130,7 @@ pub enum Refusal {
         current: u64,
     },
     /// A queue has at least one subscription.
-    #[error("it is the queue's last subscription, and a queue keeps at least one")]
+    #[error("cannot delete the last subscription of a queue")]
     LastSubscription,
     /// The position is outside what the queue stores.
     #[error("position {position} is out of range: {}", stored(*first, *next))]
@@ -149,7 +149,7 @@ pub enum Refusal {
     #[error("no message with the id {0:?} is in the queue")]
     UnknownId(String),
     /// The message is due already, somewhere.
-    #[error("the message at position {0} is not delayed any more")]
+    #[error("the message at position {0} is no longer delayed")]
     NotDelayed(u64),
     /// A limit of the queue's settings is reached.
     #[error("the queue is full: its limit is {limit} {what}, it holds {holds}, and the publish adds {more}")]
@@ -164,9 +164,7 @@ pub enum Refusal {
         limit: u64,
     },
     /// A subscription's `max_lag` is reached.
-    #[error(
-        "the subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}"
-    )]
+    #[error("subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}")]
     LagReached {
         /// Its name.
         subscription: String,
@@ -191,7 +189,7 @@ pub enum Refusal {
         found: Found,
     },
     /// A limit of [`crate::limits`] is reached.
-    #[error("the limit of {limit} {what} is reached")]
+    #[error("limit reached: at most {limit} {what}")]
     LimitReached {
         /// What there are too many of.
         what: &'static str,
@@ -199,10 +197,12 @@ pub enum Refusal {
         limit: u64,
     },
     /// No such producer session: it expired, was closed, or never was.
-    #[error("the producer session is not known: it expired or was closed")]
+    #[error("unknown producer session: it expired or was closed")]
     UnknownProducer,
     /// Someone opened the producer session after this holder.
-    #[error("the producer session was opened again (epoch {current}): this holder (epoch {given}) is fenced")]
+    #[error(
+        "producer fenced: the session was reopened with epoch {current}, and this producer has epoch {given}"
+    )]
     ProducerFenced {
         /// The epoch in the command.
         given: u64,
@@ -210,13 +210,13 @@ pub enum Refusal {
         current: u64,
     },
     /// Someone else opened the producer session since this holder had it.
-    #[error("the producer session was opened by somebody else (epoch {epoch}): this holder is fenced")]
+    #[error("producer fenced: another client opened the session (epoch {epoch})")]
     ProducerTaken {
         /// The session's epoch.
         epoch: u64,
     },
     /// A batch before this one is missing.
-    #[error("sequence number {given} does not follow {last}: a batch before it is missing or was refused")]
+    #[error("sequence number {given} does not follow {last}: an earlier batch is missing or was rejected")]
     SequenceGap {
         /// First sequence number in the command.
         given: u64,
@@ -224,7 +224,7 @@ pub enum Refusal {
         last: u64,
     },
     /// The producer said it has these receipts and asked for them again.
-    #[error("the receipts up to {acked} were acknowledged and are forgotten; {given} was sent again")]
+    #[error("sequence number {given} was resent, but receipts up to {acked} were acknowledged and discarded")]
     ReceiptForgotten {
         /// First sequence number in the command.
         given: u64,
@@ -232,10 +232,10 @@ pub enum Refusal {
         acked: u64,
     },
     /// No such consumer session: it ended, or never was.
-    #[error("the consumer session is not known: it ended")]
+    #[error("unknown consumer session: it has ended")]
     UnknownConsumer,
     /// Someone attached the session after this holder.
-    #[error("the consumer session was attached again (generation {current}, not {given})")]
+    #[error("consumer fenced: the session was reattached (generation {current}, not {given})")]
     ConsumerFenced {
         /// The generation in the command.
         given: u64,
@@ -243,7 +243,7 @@ pub enum Refusal {
         current: u64,
     },
     /// The lease is not current: it expired, was revoked or settled.
-    #[error("the lease is no longer current: it expired, was revoked, or was settled")]
+    #[error("the lease is no longer valid: it expired, was revoked, or was settled")]
     StaleLease,
     /// The message is not leased, and never was under this token.
     #[error("the message was never leased under this token")]
@@ -254,9 +254,9 @@ pub enum Refusal {
 fn stored(first: u64, next: u64) -> String {
     let last = next.saturating_sub(1);
     if first > last {
-        return format!("the queue stores no message, and the next one gets {next}");
+        return format!("the queue stores no messages, and the next position is {next}");
     }
-    format!("the queue stores {first} to {last}, and the next message gets {next}")
+    format!("the queue stores positions {first} to {last}, and the next position is {next}")
 }
 
 /// A part of a transaction.

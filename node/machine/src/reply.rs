@@ -1,4 +1,4 @@
-//! What the proposer of a command gets back.
+//! The replies returned to the proposer of a command.
 
 use crate::command::{QueueSettings, Settings};
 use crate::effect::Lease;

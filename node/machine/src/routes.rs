@@ -1,7 +1,7 @@
-//! Routes: which queues a message gets into by its subject.
+//! Routes messages to queues by subject.
 //!
-//! A queue's routes stand in one row, and once more under their first tokens: a subject's queues are found by
-//! its first token and the two wildcards, however many others there are.
+//! A queue's routes are stored in one row and also indexed by their first tokens. Routing looks up only the
+//! subject's first token and the two wildcards, regardless of how many other routes exist.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +20,17 @@ use crate::tx::Tx;
 pub(crate) fn check(routes: &[String]) -> Result<(), Refusal> {
     let invalid = |problem: String| Err(Refusal::Invalid { field: "routes", problem: problem.into() });
     if routes.len() > ROUTES_MAX {
-        return invalid(format!("at most {ROUTES_MAX}"));
+        return invalid(format!("at most {ROUTES_MAX} routes are allowed"));
     }
     for (at, route) in routes.iter().enumerate() {
         if route.is_empty() {
-            return invalid(
-                "a route is a pattern of subjects, such as orders.*.created; one is empty".into(),
-            );
+            return invalid("a route is empty; use a subject pattern such as orders.*.created".into());
         }
         if let Err(problem) = pattern::check(route) {
             return invalid(problem);
         }
         if routes[..at].contains(route) {
-            return invalid(format!("{route:?} is given twice"));
+            return invalid(format!("duplicate route {route:?}"));
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What settings mean: defaults filled in, ranges and contradictions checked.
+//! Resolves settings: fills in defaults, and rejects out-of-range or conflicting values.
 
 use crate::command::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 use crate::limits::{
@@ -33,7 +33,7 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
     let order = match Order::try_from(given.order) {
         Ok(Order::Unspecified) => Order::None,
         Ok(order) => order,
-        Err(_) => return invalid("order", format!("{} is not known", given.order)),
+        Err(_) => return invalid("order", format!("unknown value {}", given.order)),
     };
     let lease_ms = in_range("lease_ms", given.lease_ms, LEASE_MS_DEFAULT, LEASE_MS_MIN, LEASE_MS_MAX)?;
     let (first, last) = (given.backoff_first_ms, given.backoff_last_ms);
@@ -44,12 +44,15 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
     if backoff_first_ms > backoff_last_ms {
         return invalid(
             "backoff_last_ms",
-            format!("{backoff_last_ms} is less than backoff_first_ms, {backoff_first_ms}"),
+            format!("{backoff_last_ms} is less than backoff_first_ms ({backoff_first_ms})"),
         );
     }
     let jitter_percent = given.jitter_percent.unwrap_or(JITTER_PERCENT_DEFAULT);
     if jitter_percent > JITTER_PERCENT_MAX {
-        return invalid("jitter_percent", format!("{jitter_percent} is above {JITTER_PERCENT_MAX}"));
+        return invalid(
+            "jitter_percent",
+            format!("{jitter_percent} exceeds the maximum of {JITTER_PERCENT_MAX}"),
+        );
     }
     Ok(Settings {
         order: order.into(),
@@ -62,7 +65,7 @@ pub(crate) fn resolve(given: &Settings) -> Result<Settings, Refusal> {
         per_key_inflight: per_key(given, order)?,
         auto_ack: given.auto_ack,
         max_lag: given.max_lag,
-        on_lag: full("on_lag", given.on_lag, given.max_lag != 0, "needs max_lag")?,
+        on_lag: full("on_lag", given.on_lag, given.max_lag != 0, "requires max_lag")?,
         max_deaths: deaths(given.max_deaths)?,
     })
 }
@@ -76,15 +79,15 @@ fn deaths(given: u32) -> Result<u32, Refusal> {
 fn exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     let field = "on_exhausted";
     match (OnExhausted::try_from(given.on_exhausted), given.max_attempts) {
-        (Err(_), _) => invalid(field, format!("{} is not known", given.on_exhausted)),
+        (Err(_), _) => invalid(field, format!("unknown value {}", given.on_exhausted)),
         (Ok(OnExhausted::Unspecified), 0) => Ok(OnExhausted::Unspecified),
         (Ok(_), 0) => invalid(
             field,
-            "needs max_attempts: without it only deaths exhaust a message, and it is parked then",
+            "requires max_attempts; without it, a message is exhausted only by consumer deaths and is parked",
         ),
-        (Ok(OnExhausted::ParkKey), _) if order != Order::Key => invalid(field, "park_key needs order key"),
+        (Ok(OnExhausted::ParkKey), _) if order != Order::Key => invalid(field, "park_key requires order key"),
         (Ok(OnExhausted::Block), _) if order == Order::None => {
-            invalid(field, "block needs order total or key: with order none nothing waits for anything")
+            invalid(field, "block requires order total or key")
         }
         (Ok(OnExhausted::Unspecified), _) => Ok(OnExhausted::Park),
         (Ok(given), _) => Ok(given),
@@ -97,7 +100,7 @@ fn per_key(given: &Settings, order: Order) -> Result<u32, Refusal> {
         (most, Order::Key) if most <= PER_KEY_INFLIGHT_MAX => Ok(most),
         (_, Order::Key) => invalid("per_key_inflight", format!("must be at most {PER_KEY_INFLIGHT_MAX}")),
         (0 | 1, _) => Ok(0),
-        _ => invalid("per_key_inflight", "needs order key"),
+        _ => invalid("per_key_inflight", "requires order key"),
     }
 }
 
@@ -107,7 +110,7 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
         return invalid("ttl_ms", format!("must be at most {TTL_MS_MAX}"));
     }
     let limited = given.max_length != 0 || given.max_bytes != 0;
-    let on_full = full("on_full", given.on_full, limited, "needs max_length or max_bytes")?;
+    let on_full = full("on_full", given.on_full, limited, "requires max_length or max_bytes")?;
     let retain = retain(&given.retain)?;
     in_range("trace_bytes", given.trace_bytes, 0, TRACE_BYTES_MIN, TRACE_BYTES_MAX)?;
     Ok(QueueSettings { on_full, retain, ..*given })
@@ -115,7 +118,7 @@ pub(crate) fn resolve_queue(given: &QueueSettings) -> Result<QueueSettings, Refu
 
 fn retain(given: &Retain) -> Result<Retain, Refusal> {
     if given.for_ms > TTL_MS_MAX {
-        return invalid("retain", format!("a time must be at most {TTL_MS_MAX} ms"));
+        return invalid("retain", format!("the retention time must be at most {TTL_MS_MAX} ms"));
     }
     Ok(Retain { until_done: given.until_done || !given.has_bounds(), ..*given })
 }
@@ -123,14 +126,14 @@ fn retain(given: &Retain) -> Result<Retain, Refusal> {
 /// Which messages are the latest of their keys is kept from the first one on, or not at all.
 pub(crate) fn check_retain(now: &Retain, given: &Retain) -> Result<(), Refusal> {
     if now.latest_per_key != given.latest_per_key {
-        return invalid("retain", "latest_per_key is fixed when the queue is created");
+        return invalid("retain", "latest_per_key cannot be changed after the queue is created");
     }
     Ok(())
 }
 
 fn full(field: &'static str, given: i32, limited: bool, needs: &str) -> Result<i32, Refusal> {
     let meant = match (OnFull::try_from(given), limited) {
-        (Err(_), _) => return invalid(field, format!("{given} is not known")),
+        (Err(_), _) => return invalid(field, format!("unknown value {given}")),
         (Ok(OnFull::Unspecified), true) => OnFull::Reject,
         (Ok(OnFull::Unspecified), false) => OnFull::Unspecified,
         (Ok(_), false) => return invalid(field, needs),
@@ -146,7 +149,7 @@ pub(crate) fn check_priorities(
     order: Order,
 ) -> Result<(), Refusal> {
     if queue.priorities && order != Order::None {
-        return invalid(field, "priorities need order none");
+        return invalid(field, "priorities require order none");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The header rows that an entry has touched: decoded once, and written back once.
+//! A per-entry cache of header rows, so that each is decoded once and written back once.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

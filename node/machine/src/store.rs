@@ -1,7 +1,7 @@
-//! The ordered key-value store that the machine works on, as a trait.
+//! The trait for the ordered key-value store under the state machine.
 //!
-//! The machine keeps nothing in memory between two entries: everything it knows is in the store, so a
-//! machine that is dropped and opened again on the same store goes on as if nothing had happened.
+//! The state machine keeps nothing in memory between entries, so it can be dropped and reopened on the same
+//! store with no change in behaviour.
 
 use bytes::Bytes;
 

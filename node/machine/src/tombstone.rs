@@ -1,11 +1,11 @@
-//! What is left of a deleted queue: where positions and tokens go on if there is one of its name again (P2,
-//! P4).
+//! Tombstones of deleted queues. They record where positions and lease tokens resume if the name is reused
+//! (P2, P4).
 //!
-//! Who names a message or a lease from outside, by a transaction, a cursor, a fence in a database, does so by
-//! the queue's name. So a name's positions and tokens are never used again, and what is late is stale, not
-//! another message. The rows are bounded: beyond [`TOMBSTONES_MAX`] the oldest becomes part of a floor of
-//! the namespace, above which every name without a row begins. That makes numbers larger than they need be,
-//! and never used twice.
+//! Transactions, reader cursors and fencing tokens in external databases identify a message or a lease by
+//! queue name. Positions and tokens are therefore never reused under a name, so a late reference is stale and
+//! cannot hit another message. Beyond [`TOMBSTONES_MAX`], the oldest tombstone is merged into a per-namespace
+//! lower bound above which every name without a tombstone starts. That may skip numbers, but never repeats
+//! one.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -83,7 +83,7 @@ fn forget_oldest<S: Store>(
 ) -> Result<(), StoreError> {
     let all = key::tombstone_orders(namespace);
     let Some((order, name)) = tx.rows.first(&all, &all.end())? else { return Ok(()) };
-    let unreadable = |_| StoreError("a former name cannot be read".into());
+    let unreadable = |_| StoreError("cannot decode the name in a tombstone".into());
     let key = key::tombstone(namespace, Name::stored(std::str::from_utf8(&name).map_err(unreadable)?)?);
     let former: Tombstone = row::get(&tx.rows, &key)?.unwrap_or_default();
     counters.floor_position = counters.floor_position.max(former.next_position);

@@ -1,5 +1,5 @@
-//! One entry being applied: the rows with their digest, the header rows that every command touches (decoded
-//! once and written back once), the effects so far, and the subscriptions that need an assignment afterwards.
+//! The context for applying one entry: the rows and their digest, the cached header rows, the effects so far,
+//! and the subscriptions that need an assignment pass afterwards.
 
 use std::collections::BTreeSet;
 

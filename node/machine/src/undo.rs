@@ -1,8 +1,8 @@
-//! What it takes to leave the rows as they were before a transaction (P6).
+//! The undo log that rolls back a failed transaction (P6).
 //!
-//! Nearly every transaction is kept, so noting a write reads no row, and the transactions of an entry share
-//! one buffer. A body is not noted at all, since it may have to come from the disk: it stays until the
-//! transaction is kept.
+//! Nearly every transaction commits, so recording a write reads no row, and all transactions of an entry
+//! share one buffer. Message bodies are not recorded, since that could need a disk read; their deletion is
+//! deferred until the transaction commits.
 
 use std::ops::Range;
 

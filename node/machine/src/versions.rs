@@ -1,14 +1,13 @@
-//! Versions: which entries and rows a program can read, and which version the cluster writes.
+//! Format versions: the entries and rows that a build can read, and the version that the cluster writes.
 //!
-//! A version covers everything that is in an entry or a row: verbs, fields, the values of enumerations, and
-//! what they mean. Prost drops a field that it does not know without a word, so every entry says which
-//! version it takes to read it. A program that does not read that version stops there: whatever it did
-//! instead would part its state from the others'.
+//! A version covers everything in an entry or a row: operations, fields, enum values and their meaning. Prost
+//! silently drops unknown fields, so every entry states the version needed to read it. A build that does not
+//! support that version stops at the entry, because continuing would make its state diverge.
 //!
-//! The *active* version is a row of the state. A leader writes it, or an earlier one; it is raised by a
-//! command, once every member can read the next one ([`crate::command::RaiseVersion`]). What is added to the
-//! commands later belongs to a later version: `tests/fields.rs` holds the list of what there is, and whoever
-//! adds to it lets it be proposed only when its version is active (`Replica::active_version`).
+//! The *active* version is a row of the state. A leader writes entries of that version or an earlier one. A
+//! command raises it once every member supports the next one ([`crate::command::RaiseVersion`]). Any addition
+//! to the commands belongs to a new version: `tests/golden/v1.fields` lists the existing fields, and a new
+//! one may be proposed only when its version is active (`Replica::active_version`).
 
 use std::fmt;
 
@@ -68,7 +67,7 @@ impl fmt::Display for Versions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// It is of another version.
-    #[error("it is of version {found}, and this program reads {reads}")]
+    #[error("it has format version {found}, but this build supports {reads}")]
     Version {
         /// The entry's.
         found: u32,
@@ -76,7 +75,7 @@ pub enum Unreadable {
         reads: Versions,
     },
     /// From this entry on, the cluster may write what the program cannot read.
-    #[error("it raises the cluster to version {to}, and this program reads {reads}")]
+    #[error("it raises the cluster to format version {to}, but this build supports {reads}")]
     Raised {
         /// The version that is active from then on.
         to: u32,
@@ -87,13 +86,13 @@ pub enum Unreadable {
     #[error("it cannot be decoded: {0}")]
     Undecodable(String),
     /// A command has no verb that the program knows.
-    #[error("command {nth} of it has no verb that this program knows")]
+    #[error("its command {nth} has no operation known to this build")]
     UnknownOp {
         /// Counted from 0.
         nth: usize,
     },
     /// A field was not understood.
-    #[error("it has {bytes} bytes of fields that this program does not know")]
+    #[error("it has {bytes} bytes of fields unknown to this build")]
     UnknownFields {
         /// Length of what would be lost.
         bytes: usize,
@@ -151,6 +150,6 @@ pub(crate) fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadabl
     match entry.len().checked_sub(batch.encoded_len()) {
         Some(0) => Ok(batch),
         Some(bytes) => Err(Unreadable::UnknownFields { bytes }),
-        None => Err(Unreadable::Undecodable("it is not as it would be written".into())),
+        None => Err(Unreadable::Undecodable("its encoding is not canonical".into())),
     }
 }

@@ -1,11 +1,10 @@
-//! How much one entry may do, and what it got done of what was left to do.
+//! The work budget of one entry, and the record of the deferred work that it completed.
 //!
-//! However much is due at once, an entry touches a bounded number of rows; what is left stays in the state,
-//! and the next entry goes on with it. [`Step`]s say how far an entry got, so that whoever follows the log in
-//! other words (the model) can do as much.
+//! An entry touches a bounded number of rows, however much work is due. The remainder stays in the state for
+//! the next entry. [`Step`]s record how far an entry got, so that the reference model can do the same amount.
 //!
-//! How work is counted says where an entry stops, so it is part of what an entry means: a change of it needs
-//! a new version of the format, like any other.
+//! Work accounting determines where an entry stops, so it is part of the entry's semantics: changing it
+//! requires a new format version.
 
 use crate::tables::hash;
 

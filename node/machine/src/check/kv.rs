@@ -1,4 +1,4 @@
-//! The KV of the namespaces: what is counted, and when it expires. And the receipts of transactions.
+//! Invariant checks for the key-value store (counters and expiry) and for transaction receipts.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::tables::{Table, key};
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, Namespace>, String> {
     let mut counts: BTreeMap<u32, Namespace> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Kv))? {
-        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "a short key")?);
-        let name = String::from_utf8(key[5..].to_vec()).map_err(|_| "a key that is no text")?;
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "row key is too short")?);
+        let name = String::from_utf8(key[5..].to_vec()).map_err(|_| "key is not valid UTF-8")?;
         let Value { version, value, expires_ms } = row::decode(&key, value).map_err(failed)?;
         let counts = counts.entry(namespace).or_default();
         counts.kv_keys += 1;
@@ -28,7 +28,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
     }
     for (key, value) in scan(store, &key::all(Table::Receipt))? {
         let (id, seq) =
-            (key[1..9].try_into().map_err(|_| "a short key")?, key::last_u64(&key).map_err(failed)?);
+            (key[1..9].try_into().map_err(|_| "row key is too short")?, key::last_u64(&key).map_err(failed)?);
         let id = u64::from_be_bytes(id);
         row::decode::<Transacted>(&key, value).map_err(failed)?;
         let producer: Option<Producer> = row::get(store, &key::producer(id)).map_err(failed)?;
@@ -36,7 +36,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
             Some(row) => seq > row.transactions_acked,
             None => store.get(&key::garbage_producer(id)).map_err(failed)?.is_some(),
         };
-        ensure(needed, || format!("the receipt of transaction {seq} of producer {id} is left over"))?;
+        ensure(needed, || format!("orphaned receipt for transaction {seq} of producer {id}"))?;
     }
     Ok(counts)
 }

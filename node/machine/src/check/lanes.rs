@@ -1,4 +1,4 @@
-//! Order `key`: lanes, what is queued in them, and what of them is on offer.
+//! Invariant checks for order `key`: each key's lane, its queued messages and its next deliverable message.
 
 use std::collections::BTreeMap;
 
@@ -41,16 +41,16 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
             ensure(row.is_some(), || format!("{id:?}: lane {lane_id:x} is not listed as parked"))?;
         }
     }
-    ensure(members.is_empty(), || format!("{id:?}: no lane for {members:?}"))?;
+    ensure(members.is_empty(), || format!("{id:?}: missing lane for {members:?}"))?;
     ensure(parked == sub.queued_parked, || {
-        format!("{id:?} counts {} parked, not {parked}", sub.queued_parked)
+        format!("{id:?}: parked counter is {}, expected {parked}", sub.queued_parked)
     })?;
     let rows = scan(store, &key::of_sub(Table::Queued, id))?.len() as u64;
     ensure(rows == queued, || format!("{id:?}: {rows} rows for {queued} queued messages"))?;
     next.sort();
     let rows: Vec<Vec<u8>> =
         scan(store, &key::of_sub(Table::Next, id))?.into_iter().map(|(key, _)| key.to_vec()).collect();
-    ensure(rows == next, || format!("{id:?}: the next messages are {next:02x?}, not {rows:02x?}"))
+    ensure(rows == next, || format!("{id:?}: next messages are {next:02x?}, but the index has {rows:02x?}"))
 }
 
 fn is_queued(lane: &Lane, position: u64, state: &State) -> bool {
@@ -58,32 +58,38 @@ fn is_queued(lane: &Lane, position: u64, state: &State) -> bool {
 }
 
 fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Result<(), String> {
-    ensure(!lane.is_void(), || "it is empty".into())?;
+    ensure(!lane.is_void(), || "lane is empty".into())?;
     let leased: Vec<u64> = members
         .iter()
         .filter(|(_, state)| matches!(state, State::Leased { .. }))
         .map(|(position, _)| *position)
         .collect();
-    ensure(leased == lane.leased, || format!("{leased:?} are leased, it says {:?}", lane.leased))?;
+    ensure(leased == lane.leased, || format!("{leased:?} are leased, but the lane lists {:?}", lane.leased))?;
     let foreign = members
         .iter()
         .find(|(_, state)| matches!(state, State::Leased { consumer, .. } if *consumer != lane.holder));
     ensure(foreign.is_none(), || format!("{foreign:?} is not held by {}", lane.holder))?;
-    ensure(leased.len() <= sub.settings.per_key_inflight as usize, || format!("{leased:?} are too many"))?;
+    ensure(leased.len() <= sub.settings.per_key_inflight as usize, || {
+        format!("{leased:?} exceed per_key_inflight")
+    })?;
     let offered: Vec<u64> =
         members.iter().filter(|(_, state)| *state == State::Ready).map(|(position, _)| *position).collect();
     ensure(offered == [lane.offered] || lane.offered == 0 && offered.is_empty(), || {
-        format!("{offered:?} are ready, it offers {}", lane.offered)
+        format!("{offered:?} are ready, but the lane offers {}", lane.offered)
     })?;
     let closed = lane.parked || !leased.is_empty();
-    ensure(!closed || lane.offered == 0, || format!("it offers {}", lane.offered))?;
+    ensure(!closed || lane.offered == 0, || format!("closed lane offers {}", lane.offered))?;
     let waiting = members.iter().filter(|(_, state)| *state == State::Waiting).count() as u64;
-    ensure(waiting == lane.waiting, || format!("{waiting} wait, it counts {}", lane.waiting))?;
+    ensure(waiting == lane.waiting, || {
+        format!("{waiting} messages are waiting, but the counter is {}", lane.waiting)
+    })?;
     let low = members.iter().find(|(position, state)| is_queued(lane, *position, state));
     if let Some((position, state)) = low.filter(|_| !closed) {
         let overtakes = lane.offered > *position;
-        ensure(!overtakes, || format!("it offers {} before {position}", lane.offered))?;
-        ensure(lane.offered != 0 || *state != State::Waiting, || format!("{position} is not on offer"))?;
+        ensure(!overtakes, || format!("lane offers {} ahead of {position}", lane.offered))?;
+        ensure(lane.offered != 0 || *state != State::Waiting, || {
+            format!("{position} is waiting, but the lane offers nothing")
+        })?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Chunks and bodies: whole, in order, there as long as they are needed, and no longer.
+//! Invariant checks for chunks and bodies: intact, in order, and stored exactly as long as they are needed.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,10 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
     }
     for (_, pairs) in scan(store, &key::all_garbage_ids(id))? {
         for pair in pairs.chunks(PAIR_BYTES) {
-            let message = u128::from_be_bytes(pair[8..].try_into().map_err(|_| "an id without a position")?);
-            let position = u64::from_be_bytes(pair[..8].try_into().map_err(|_| "an id without a position")?);
+            let message =
+                u128::from_be_bytes(pair[8..].try_into().map_err(|_| "message id row has no position")?);
+            let position =
+                u64::from_be_bytes(pair[..8].try_into().map_err(|_| "message id row has no position")?);
             let known = last.entry(key::message_id(id, message).to_vec()).or_insert(position);
             *known = position.max(*known);
         }
@@ -34,7 +36,7 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
         let is_last = last.get(&key[..]).is_some_and(|position| value == row::of_u64(*position));
         ensure(is_last, || {
             let found = last.get(&key[..]);
-            format!("{id:?}: an id points to {value:02x?}, and {found:?} is the last message that has it")
+            format!("{id:?}: a message id points to {value:02x?}, but its last message is {found:?}")
         })?;
     }
     Ok(())
@@ -47,7 +49,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     // Deleted chunks leave theirs to messages that are still to be forwarded.
     let left = scan(store, &key::garbage_bodies(id))?.len();
     ensure(bodies == rows.len() + left, || {
-        format!("{id:?} has {} chunks, {left} bodies of deleted ones, and {bodies} bodies", rows.len())
+        format!("{id:?} has {} chunks and {left} bodies of deleted chunks, but {bodies} bodies", rows.len())
     })?;
     for (key, value) in rows {
         let chunk = Chunk::decode(&key, value).map_err(failed)?;
@@ -55,9 +57,11 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         end = chunk.end();
         let body = chunk::body(store, id, &chunk).map_err(failed)?;
         ensure(XxHash3_128::oneshot(&body) == chunk.content_hash(), || {
-            format!("{id:?}: the body at {} is not the one that was published", chunk.first)
+            format!("{id:?}: the body at {} differs from the published body", chunk.first)
         })?;
-        ensure(chunk.offset(end) == body.len(), || format!("{id:?}: lengths at {} are off", chunk.first))?;
+        ensure(chunk.offset(end) == body.len(), || {
+            format!("{id:?}: lengths at {} do not match the body", chunk.first)
+        })?;
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         for (time_ms, first, _) in expiries(&chunk).into_iter().filter(|(time_ms, ..)| *time_ms > now_ms) {
             view.expected.insert(key::deadline_expiry(time_ms, id, first).to_vec());
@@ -71,10 +75,10 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             let run = runs::before(store, sub, end).map_err(failed)?;
             needed |= view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
         }
-        ensure(needed, || format!("{id:?}: nobody needs the chunk at {}", chunk.first))?;
+        ensure(needed, || format!("{id:?}: orphaned chunk at {}", chunk.first))?;
         let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
         ensure(kept || queue.settings.retain.until_done || swept, || {
-            format!("{id:?}: the chunk at {} is beyond the bounds", chunk.first)
+            format!("{id:?}: the chunk at {} is outside the retention limits", chunk.first)
         })?;
     }
     ids(store, id)?;

@@ -1,4 +1,5 @@
-//! Every structural invariant of the state, checked by a scan: for tests and the simulator, after any entry.
+//! Checks every structural invariant of the state with a full scan. Tests and the simulator can run it after
+//! any entry.
 
 mod kv;
 mod lanes;
@@ -33,7 +34,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     }
     for (key, _) in scan(store, &key::all_looking())? {
         let id = Fields::of(&key).sub().map_err(failed)?;
-        ensure(view.subs.contains_key(&id), || format!("{id:?} was deleted and still looks"))?;
+        ensure(view.subs.contains_key(&id), || format!("{id:?} was deleted but is still scanning"))?;
     }
     routes::check(store, &view)?;
     tombstone::check(store, &view)?;
@@ -50,7 +51,9 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     indexes(store, &view)?;
     let digest = crate::read::digest(store).map_err(failed)?;
     let recount = crate::digest::recount(store).map_err(failed)?;
-    ensure(digest == recount, || format!("the digest is {digest:02x?}, the rows add up to {recount:02x?}"))
+    ensure(digest == recount, || {
+        format!("stored digest is {digest:02x?}, but the rows sum to {recount:02x?}")
+    })
 }
 
 /// The index tables hold what is expected; beyond that only what a sweep or a tick still has to remove.
@@ -61,7 +64,9 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
             if view.expected.contains(&key[..]) {
                 found.insert(key.to_vec());
             } else {
-                ensure(is_left_over(store, view, table, &key)?, || format!("{table:?} has {key:02x?}"))?;
+                ensure(is_left_over(store, view, table, &key)?, || {
+                    format!("{table:?} has unexpected row {key:02x?}")
+                })?;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Namespaces: their names, and what they have.
+//! Invariant checks for namespace names, ids and counters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,21 +45,25 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let all: Namespaces = row::get(store, &key::namespaces()).map_err(failed)?.unwrap_or_default();
     let counted = (named.len() as u64, tombstones.len() as u64);
     ensure((all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX, || {
-        format!("{all:?} is stored, and there are {counted:?}")
+        format!("stored counters are {all:?}, expected {counted:?}")
     })?;
     let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
     let mut known = BTreeSet::from([NAMESPACE_DEFAULT]);
     for (key, value) in &named {
-        let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "a namespace without an id")?;
-        ensure(known.insert(id) && id <= ids.last_namespace, || format!("the namespace {id} is not new"))?;
+        let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "namespace row has no id")?;
+        ensure(known.insert(id) && id <= ids.last_namespace, || {
+            format!("namespace id {id} is duplicated or unallocated")
+        })?;
         let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
-        ensure(!is_former, || format!("the name of namespace {id} is a former one"))?;
+        ensure(!is_former, || format!("the name of live namespace {id} has a tombstone"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let id = Fields::of(&key).u32().map_err(failed)?;
         let row: Namespace = row::decode(&key, value).map_err(failed)?;
         let is_gone = (row.revision, row.quotas, row.queues, row.kv_keys) == (0, None, 0, 0);
-        ensure(known.contains(&id) || is_gone, || format!("the namespace {id} has no name, and {row:?}"))?;
+        ensure(known.contains(&id) || is_gone, || {
+            format!("namespace {id} has no name, but has row {row:?}")
+        })?;
     }
     Ok(())
 }

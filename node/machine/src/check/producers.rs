@@ -1,4 +1,4 @@
-//! Producer sessions, their receipts and their deadlines; and the counters of namespaces.
+//! Invariant checks for producer sessions, their receipts and deadlines, and for namespace counters.
 
 use std::collections::BTreeMap;
 
@@ -21,18 +21,18 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         counts.entry(row.namespace).or_default().producers += 1;
         let name = key::producer_name(row.namespace, ProducerName::stored(&row.name).map_err(failed)?);
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the name of producer {id} names {named:?}"))?;
+        ensure(named == Some(id), || format!("the name of producer {id} resolves to {named:?}"))?;
         ensure(row.idle_check_ms <= row.used_at_ms.saturating_add(row.ttl_ms), || {
-            format!("producer {id} is looked at too late")
+            format!("the idle deadline of producer {id} is too late")
         })?;
         view.expected.insert(key::deadline_producer(row.idle_check_ms, id).to_vec());
         receipts(store, id, &row)?;
     }
     for (key, _) in scan(store, &key::all(Table::ProducerRun))? {
-        let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "a short key")?);
+        let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "row key is too short")?);
         let known = store.get(&key::producer(id)).map_err(failed)?.is_some()
             || store.get(&key::garbage_producer(id)).map_err(failed)?.is_some();
-        ensure(known, || format!("receipts of producer {id} are left over"))?;
+        ensure(known, || format!("orphaned receipts of producer {id}"))?;
     }
     for (namespace, counted) in counts {
         let row: Namespace = row::get(store, &key::namespace(namespace)).map_err(failed)?.unwrap_or_default();
@@ -41,7 +41,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         let expected =
             Namespace { queues, subscriptions, producers, consumers, bytes, kv_keys, kv_bytes, ..row };
         ensure(row == expected && row.last_version >= last_version, || {
-            format!("namespace {namespace} has {row:?}, and its rows {counted:?}")
+            format!("namespace {namespace} has counters {row:?}, expected {counted:?}")
         })?;
     }
     Ok(())

@@ -1,5 +1,4 @@
-//! What a queue retains: how far its bounds were carried out, and which messages are the latest of their
-//! keys.
+//! Invariant checks for retention: enforcement progress, and the index of the latest message per key.
 
 use std::collections::BTreeMap;
 
@@ -28,26 +27,28 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
     let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
     let bounds = queue.settings.retain;
     ensure(bounds.until_done || bounds.has_bounds(), || format!("{id:?} retains nothing"))?;
-    ensure(bounds.has_front() || queue.kept_from == 0, || format!("{id:?}: nothing moves kept_from"))?;
+    ensure(bounds.has_front() || queue.kept_from == 0, || {
+        format!("{id:?}: kept_from is set without a limit")
+    })?;
     let ends = [queue.kept_from, queue.passed_to, queue.next_position];
-    ensure(ends.is_sorted(), || format!("{id:?} has passed its end: {ends:?}"))?;
+    ensure(ends.is_sorted(), || format!("{id:?}: positions are past its end: {ends:?}"))?;
     let mut last_bytes = 0;
     for chunk in chunks {
         let what = |problem: &str| format!("{id:?}: the chunk at {} {problem}", chunk.first);
-        ensure(chunk.bytes_before() >= last_bytes, || what("begins before the one before it ends"))?;
+        ensure(chunk.bytes_before() >= last_bytes, || what("overlaps the previous chunk"))?;
         last_bytes = chunk.bytes_before() + chunk.bytes(chunk.first, chunk.end());
-        ensure(last_bytes <= queue.bytes_published, || what("ends beyond what was published"))?;
+        ensure(last_bytes <= queue.bytes_published, || what("ends beyond the published bytes"))?;
         let passed = chunk.first < queue.kept_from;
-        ensure(!passed || chunk.end() <= queue.kept_from, || what("is passed in part"))?;
-        ensure(passed || swept || !is_beyond(queue, chunk, 0), || what("is beyond the bounds"))?;
+        ensure(!passed || chunk.end() <= queue.kept_from, || what("straddles kept_from"))?;
+        ensure(passed || swept || !is_beyond(queue, chunk, 0), || what("is outside the retention limits"))?;
         // By time a passed one may have been beyond them, too: that is in the past.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
-        ensure(!passed || is_beyond(queue, chunk, now_ms), || what("was passed too early"))?;
+        ensure(!passed || is_beyond(queue, chunk, now_ms), || what("left retention too early"))?;
         let is_looked_at = (1..=too_old_ms(queue, chunk)).contains(&queue.retain_due_ms);
-        ensure(passed || bounds.for_ms == 0 || is_looked_at, || what("is looked at too late"))?;
+        ensure(passed || bounds.for_ms == 0 || is_looked_at, || what("has a late retention deadline"))?;
     }
     let has_age = bounds.for_ms != 0;
-    ensure(has_age || queue.retain_due_ms == 0, || format!("{id:?} looks at ages for nothing"))
+    ensure(has_age || queue.retain_due_ms == 0, || format!("{id:?} has a needless retention deadline"))
 }
 
 /// Each row of the index names the last stored message of its key, and each chunk counts its own.
@@ -56,7 +57,7 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     let mut last: BTreeMap<u128, (u64, u64)> = BTreeMap::new();
     for chunk in chunks {
         ensure(chunk.has_key_hashes() == bounds.latest_per_key, || {
-            format!("{id:?}: the chunk at {} is of another kind of queue", chunk.first)
+            format!("{id:?}: the chunk at {} does not match the queue's retention mode", chunk.first)
         })?;
         for position in chunk.first..chunk.end() {
             if let Some(hash) = chunk.key_hash(position) {
@@ -69,11 +70,11 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     // Where other bounds let go as well, or did, the latest of a key may be gone before an earlier one that
     // somebody needs.
     ensure(bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(), || {
-        format!("{id:?} knows the latest of {} keys, not of {}", rows.len(), last.len())
+        format!("{id:?} indexes the latest message of {} keys, expected {}", rows.len(), last.len())
     })?;
     for (key, value) in rows {
-        let hash = u128::from_be_bytes(key[13..].try_into().map_err(|_| "a hash that is not 16 bytes long")?);
-        let position = u64::from_be_bytes(value[..].try_into().map_err(|_| "a position that is none")?);
+        let hash = u128::from_be_bytes(key[13..].try_into().map_err(|_| "hash is not 16 bytes")?);
+        let position = u64::from_be_bytes(value[..].try_into().map_err(|_| "position is not 8 bytes")?);
         let found = last.get(&hash).filter(|(last, _)| *last == position);
         let (_, first) = found.ok_or_else(|| format!("{id:?}: {position} is not the latest of its key"))?;
         *counts.entry(*first).or_default() += 1;
@@ -83,5 +84,7 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
         let count = row::get_u32(store, &key::Key::read(&key).map_err(failed)?).map_err(failed)?;
         known.insert(key::last_u64(&key).map_err(failed)?, count.unwrap_or(0));
     }
-    ensure(known == counts, || format!("{id:?}: the latest messages of chunks are {counts:?}, not {known:?}"))
+    ensure(known == counts, || {
+        format!("{id:?}: latest-message counts per chunk are {counts:?}, not {known:?}")
+    })
 }

@@ -1,4 +1,4 @@
-//! Routes: under their first tokens stands what the queues have, and nothing else.
+//! Invariant checks for routes: the first-token index matches the queues' routes exactly.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,14 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let id = Fields::of(&key).queue().map_err(failed)?;
         let mut patterns = row::decode::<Routes>(&key, value).map_err(failed)?.patterns;
         patterns.sort();
-        ensure(view.queues.contains_key(&id) && !patterns.is_empty(), || format!("routes without {id:?}"))?;
+        ensure(view.queues.contains_key(&id) && !patterns.is_empty(), || {
+            format!("orphaned or empty routes for {id:?}")
+        })?;
         expected.insert(id, patterns);
     }
     let mut found: BTreeMap<QueueId, Vec<String>> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Route))? {
-        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "a short key")?);
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "row key is too short")?);
         let id = QueueId { namespace, queue: key::last_u64(&key).map_err(failed)? };
         let Routed { name, patterns } = row::decode(&key, value).map_err(failed)?;
         let name_key = key::queue_name(namespace, Name::stored(&name).map_err(failed)?);
@@ -30,5 +32,5 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         found.extend(patterns);
         found.sort();
     }
-    ensure(found == expected, || format!("the routes are {found:?}, and should be {expected:?}"))
+    ensure(found == expected, || format!("route index is {found:?}, expected {expected:?}"))
 }

@@ -1,4 +1,4 @@
-//! Consumer sessions, and the indexes that lead to them.
+//! Invariant checks for consumer sessions and their indexes.
 
 use std::collections::BTreeMap;
 
@@ -26,16 +26,16 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let follows = || is_there(store, &key::following(seat));
         let is_here = view.subs.get(&sub).is_some_and(|its| its.seat == seat.sub);
         let comes = || is_there(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));
-        ensure(is_here || comes()?, || format!("consumer {id} is attached to nothing"))?;
+        ensure(is_here || comes()?, || format!("consumer {id} has no subscription"))?;
         let session = SessionName::stored(&row.session).map_err(failed)?;
         let name = key::consumer_name(row.namespace, session);
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the session of consumer {id} names {named:?}"))?;
+        ensure(named == Some(id), || format!("the session of consumer {id} resolves to {named:?}"))?;
         let is_attached = is_there(store, &key::sub_consumer(seat, id))?;
         ensure(is_attached, || format!("consumer {id} is not listed at {seat:?}"))?;
         let waits = is_there(store, &key::waiting(sub, id))?;
         ensure(waits == (row.free() > 0), || {
-            format!("consumer {id} with {} free waits: {waits}", row.free())
+            format!("consumer {id} has {} free credit, but waiting is {waits}", row.free())
         })?;
         waiting += usize::from(waits);
         if let Some(its) = view.seated(seat) {
@@ -44,24 +44,26 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
         ensure(held == row.outstanding, || {
-            format!("consumer {id} counts {} and holds {held}", row.outstanding)
+            format!("consumer {id}: lease counter is {}, expected {held}", row.outstanding)
         })?;
         // What it holds under a number that its subscription has no more may be on no disk any more.
         if is_here {
             let bytes = runs.iter().map(|run| bytes_of(store, sub.queue, run.first, run.end()));
             let bytes = bytes.sum::<Result<u64, _>>().map_err(failed)?;
             ensure(bytes == row.outstanding_bytes, || {
-                format!("consumer {id} counts {} bytes and holds {bytes}", row.outstanding_bytes)
+                format!("consumer {id}: byte counter is {}, expected {bytes}", row.outstanding_bytes)
             })?;
         }
     }
     let rows = scan(store, &key::all(Table::Waiting))?.len();
-    ensure(rows == waiting, || format!("{rows} rows of Waiting, {waiting} consumers that wait"))?;
+    ensure(rows == waiting, || format!("{rows} Waiting rows for {waiting} waiting consumers"))?;
     for (id, sub) in &view.subs {
         let listed = attached.get(id).copied().unwrap_or(0);
         let waits = scan(store, &key::of_sub(Table::Waiting, *id))?.len();
         let kept = (sub.consumers as usize, sub.waiting as usize);
-        ensure(kept == (listed, waits), || format!("{id:?} counts {kept:?}, not ({listed}, {waits})"))?;
+        ensure(kept == (listed, waits), || {
+            format!("{id:?}: counters are {kept:?}, expected ({listed}, {waits})")
+        })?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The runs of a subscription, its counters and its order.
+//! Invariant checks for a subscription's runs, counters and delivery order.
 
 use super::lanes;
 use super::view::{View, ensure, failed, scan};
@@ -26,20 +26,22 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         sum(|state| matches!(state, State::Waiting)),
     ];
     let kept = [sub.leased, sub.returned, sub.retrying, sub.delayed, sub.parked, sub.queued];
-    ensure(counted == kept, || format!("{id:?} counts {kept:?}, its runs are {counted:?}"))?;
+    ensure(counted == kept, || format!("{id:?}: counters are {kept:?}, but its runs total {counted:?}"))?;
     let is_suspect = |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total();
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
-    ensure(suspects == sub.suspects, || format!("{id:?} counts {} suspects, not {suspects}", sub.suspects))?;
+    ensure(suspects == sub.suspects, || {
+        format!("{id:?}: suspect counter is {}, expected {suspects}", sub.suspects)
+    })?;
     let seen_end = sub.seen_end(tail);
     let bytes = left_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
-    ensure(bytes == kept, || format!("{id:?} counts {kept} bytes, its messages have {bytes}"))?;
+    ensure(bytes == kept, || format!("{id:?}: byte counter is {kept}, expected {bytes}"))?;
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
-        ensure(looking, || format!("{id:?} has not seen everything and does not look"))?;
+        ensure(looking, || format!("{id:?} has unscanned messages but is not scanning"))?;
     }
     for run in runs {
         let index = runs::index(id, &run, sub.is_total());
@@ -56,7 +58,7 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
         ensure(!joinable, || format!("{id:?}: {left:?} and {right:?} should be one run"))?;
     }
     for run in runs {
-        ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || format!("{id:?}: {run:?} is void"))?;
+        ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || format!("{id:?}: {run:?} is invalid"))?;
         ensure(run.end() <= sub.cursor, || format!("{id:?}: {run:?} is beyond the cursor"))?;
     }
     Ok(())
@@ -90,7 +92,7 @@ fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), S
             Some(holder) => holder.sub_id() == id,
             None => leaving()?.is_some(),
         };
-        ensure(here, || format!("{id:?}: {run:?} is held by one who is not attached"))?;
+        ensure(here, || format!("{id:?}: {run:?} is held by a detached consumer"))?;
     }
     spans.sort_unstable();
     for pair in spans.windows(2) {
@@ -113,13 +115,15 @@ fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
         ensure(ready == 0 || sub.waiting <= aside || sub.paused, || {
-            format!("{id:?}: {ready} are ready while {} wait", sub.waiting)
+            format!("{id:?}: {ready} messages are ready while {} consumers wait", sub.waiting)
         })?;
         for (row, _) in attached.iter().take(16).filter(|_| sub.suspects > 0 && !sub.paused) {
             let consumer = key::last_u64(row).map_err(failed)?;
             let its: Option<Consumer> = row::get(store, &key::consumer(consumer)).map_err(failed)?;
             let idle = its.is_some_and(|row| row.sub_id() == id && row.outstanding == 0 && row.free() > 0);
-            ensure(!idle || attached.len() > 16, || format!("{id:?}: suspects wait for {consumer}"))?;
+            ensure(!idle || attached.len() > 16, || {
+                format!("{id:?}: suspect messages are ready while {consumer} is idle")
+            })?;
         }
         return Ok(());
     }

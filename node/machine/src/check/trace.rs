@@ -1,4 +1,4 @@
-//! Traces: as many bytes as their queues count, and no row missing between the first and the last.
+//! Invariant checks for message traces: the byte count matches the queue's counter, and rows have no gaps.
 
 use super::view::{View, ensure, failed, scan};
 use crate::store::Read;
@@ -12,12 +12,14 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         for (at, (key, value)) in (0..).zip(rows) {
             let number = key::last_u64(&key).map_err(failed)?;
             let expected = queue.traced_last.wrapping_add(1 + at).wrapping_sub(count);
-            ensure(number == expected, || format!("row {expected} of the trace of {id:?} is {number}"))?;
+            ensure(number == expected, || format!("trace row {expected} of {id:?} has number {number}"))?;
             bytes += value.len() as u64;
             let _: Traced = row::decode(&key, value).map_err(failed)?;
         }
         let counted = queue.traced_bytes;
-        ensure(bytes == counted, || format!("the trace of {id:?} has {bytes} bytes, and counts {counted}"))?;
+        ensure(bytes == counted, || {
+            format!("the trace of {id:?} has {bytes} bytes, but its counter is {counted}")
+        })?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Users: their counters, and the rows that commands are held against.
+//! Invariant checks for user counters and for the revision rows that commands are validated against.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
         ensure(other.is_none(), || format!("two users have the id {}", row.id))?;
     }
     let stored: Access = row::get(store, &key::access()).map_err(failed)?.unwrap_or_default();
-    ensure(stored == counted, || format!("{stored:?} is stored, and there is {counted:?}"))?;
-    ensure(counted.users == 0 || counted.admins > 0, || "there are users, and no administrator".into())?;
+    ensure(stored == counted, || format!("stored user counters are {stored:?}, expected {counted:?}"))?;
+    ensure(counted.users == 0 || counted.admins > 0, || "users exist, but none is an administrator".into())?;
     if counted.users > 0 {
         callers.insert(0, Caller { revision: 1, name: String::new() });
     }
@@ -28,5 +28,5 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
         let row: Caller = row::decode(&key, value).map_err(failed)?;
         found.insert(key::last_u64(&key).map_err(failed)?, row);
     }
-    ensure(callers == found, || format!("commands are held against {found:?}, not {callers:?}"))
+    ensure(callers == found, || format!("user revision rows are {found:?}, expected {callers:?}"))
 }

@@ -1,4 +1,4 @@
-//! What all checks go by: the rows that name the others, and how a table is gone through.
+//! Shared helpers for the invariant checks: the decoded queue and subscription rows, and table scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ impl View {
         let seats = view.queues.values().flat_map(|queue| queue.seats.iter().copied());
         ensure(seats.eq(view.subs.values().map(|sub| sub.seat)), || "queues and seats disagree".into())?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
-            let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "a queue name without an id")?);
+            let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "queue name row has no id")?);
             let id = QueueId { namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]), queue };
             ensure(view.queues.contains_key(&id), || format!("the name of {id:?} has no queue"))?;
         }

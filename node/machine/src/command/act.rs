@@ -1,4 +1,4 @@
-//! Administrative acts: who did what.
+//! Audit log records of administrative operations.
 
 /// On whose word a command was proposed, if it is an administrative act: it is recorded with that.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]

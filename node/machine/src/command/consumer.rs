@@ -1,4 +1,4 @@
-//! Consumer sessions and settling.
+//! Commands for consumer sessions and for settling (acknowledging, retrying or parking) messages.
 
 use bytes::Bytes;
 

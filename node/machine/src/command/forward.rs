@@ -1,4 +1,4 @@
-//! Forward rules: which queue gets a copy of what a subscription gives up.
+//! Forward rules, which copy the messages that a subscription gives up on to another queue (dead-lettering).
 
 /// For each event the queue that gets a copy, in the same namespace; empty: none does.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]

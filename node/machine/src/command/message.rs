@@ -1,4 +1,4 @@
-//! Single messages of a queue, and those that are parked.
+//! Commands on individual messages and on parked (dead-lettered) messages.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Namespaces, and what each of them may have.
+//! Commands for namespaces and their quotas.
 
 /// Creates, changes or deletes a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]

@@ -1,4 +1,4 @@
-//! Producer sessions and what they publish.
+//! Commands for producer sessions and publishing.
 
 use bytes::{Bytes, BytesMut};
 

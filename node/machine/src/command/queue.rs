@@ -1,4 +1,4 @@
-//! Queues.
+//! Commands that manage queues.
 
 use super::{Filter, Forward, QueueSettings, Settings};
 

@@ -1,4 +1,4 @@
-//! Settings of queues and of their subscriptions.
+//! Queue and subscription settings.
 
 /// Settings of a queue. A zero means that there is no such rule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]

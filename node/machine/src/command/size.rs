@@ -1,4 +1,4 @@
-//! How long commands are, and how they are put together without being measured again.
+//! Computes the encoded size of commands, and batches them without measuring them again.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;

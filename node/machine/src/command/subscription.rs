@@ -1,4 +1,4 @@
-//! Subscriptions, and which messages they take.
+//! Commands for subscriptions, and their message filters.
 
 use super::{Forward, Settings};
 use crate::message::Header;

@@ -1,4 +1,4 @@
-//! Transactions, and the KV that they write.
+//! Commands for transactions and their key-value writes.
 
 use bytes::Bytes;
 

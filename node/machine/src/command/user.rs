@@ -1,4 +1,4 @@
-//! Users: how they prove who they are, and what they may do.
+//! Commands for users, their credentials and their permissions.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
-//! Appending messages to a queue: which of them it has already, whether the others fit, and how they get in.
+//! Appends messages to a queue: deduplicates them, checks capacity and writes the rows.
 //!
-//! What was sent together is one chunk, unless messages that the queue has already by their ids lie in
-//! between: a chunk's bytes are a slice of the entry. Messages with rows of their own are divided into
-//! several chunks, since these rows go with their chunk at once.
+//! Messages sent together form one chunk, whose bytes are a slice of the entry; a duplicate in the middle
+//! therefore splits the chunk. Messages that need their own rows are also split into several chunks, because
+//! those rows are all deleted together with their chunk.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -39,12 +39,12 @@ impl Messages<'_> {
     /// Whether a queue takes what is special about them.
     pub(super) fn check_attributes<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
         if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
-            let problem = "the queue does not have priorities: they are one of its settings";
+            let problem = "priorities are not enabled in the queue's settings";
             return Err(Refusal::Invalid { field: "priority", problem: problem.into() }.into());
         }
         let keys_only = tx.queue(queue)?.settings.retain.latest_per_key;
         if keys_only && self.each().any(|message| message.key.is_empty()) {
-            let problem = "every message needs one: the queue retains the latest of each key";
+            let problem = "required, because the queue retains the latest message per key";
             return Err(Refusal::Invalid { field: "key", problem: problem.into() }.into());
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Opening or resuming a consumer session.
+//! Opens or resumes a consumer session.
 
 use crate::command::{Attach, Away};
 use crate::effect::Effect;
@@ -29,7 +29,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     let consumer = match (known, its) {
         (Some(consumer), Some(its)) if its == sub => consumer,
         (Some(_), Some(_)) => {
-            let problem = "is attached to another subscription: detach it first";
+            let problem = "already attached to another subscription; detach it first";
             return Err(Refusal::Invalid { field: "session", problem: problem.into() }.into());
         }
         (over, _) => add(tx, sub, session, over)?,

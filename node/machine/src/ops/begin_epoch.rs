@@ -1,5 +1,5 @@
-//! Going on after data was lost. Somebody may still know what only the lost part had: a reader its place, a
-//! database the token of the last write. So no number that was given out there is given out again.
+//! Starts a new epoch after data loss. Clients may still hold numbers issued in the lost part of the log,
+//! such as a reader's position or a fencing token in a database, so those numbers are never issued again.
 
 use crate::command::BeginEpoch;
 use crate::error::Done;

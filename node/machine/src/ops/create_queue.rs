@@ -1,4 +1,4 @@
-//! Creating a queue with its `default` subscription.
+//! Creates a queue with its `default` subscription.
 
 use super::create_sub::add_sub;
 use crate::command::{CreateQueue, Filter, QueueSettings, Settings};

@@ -1,4 +1,4 @@
-//! Adding a subscription to a queue.
+//! Adds a subscription to a queue.
 
 use bytes::Bytes;
 
@@ -107,7 +107,7 @@ pub(super) fn position_of<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, start: &
             chunk::at_time(&tx.rows, queue, start.at, first, next)?
         }
         Err(_) => {
-            let problem = format!("{} is not known", start.kind);
+            let problem = format!("unknown value {}", start.kind);
             return Err(Refusal::Invalid { field: "start", problem: problem.into() }.into());
         }
     };

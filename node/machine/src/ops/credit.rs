@@ -1,4 +1,4 @@
-//! Replacing a consumer's credit. What it holds beyond a lowered credit it keeps.
+//! Sets a consumer's credit (prefetch limit). Lowering it does not revoke existing leases.
 
 use quorate_simpoint::{Bug, planted};
 

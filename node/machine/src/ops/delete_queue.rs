@@ -1,5 +1,5 @@
-//! Deleting a queue: its names go at once; its sessions, which nobody can use any more, end as far as there
-//! is room, and with the ticks after it like its messages and leases.
+//! Deletes a queue. Its names are removed and its sessions become unusable immediately. Sessions are cleaned
+//! up within the entry's work budget; later ticks remove the rest, along with its messages and leases.
 
 use crate::command::DeleteQueue;
 use crate::error::Done;

@@ -1,5 +1,5 @@
-//! Deleting a subscription: its name goes at once; its sessions, which nobody can use any more, end as far as
-//! there is room, and with the ticks after it like its progress.
+//! Deletes a subscription. Its name is removed and its sessions become unusable immediately. Sessions are
+//! cleaned up within the entry's work budget; later ticks remove the rest, along with its delivery state.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

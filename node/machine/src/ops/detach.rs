@@ -1,5 +1,5 @@
-//! Ending a consumer session. What it held is ready again in its place, without an attempt counted; if the
-//! consumer died, that is noted of each message.
+//! Ends a consumer session. Its leased messages become ready again at their original positions, without
+//! counting an attempt. If the consumer died, each message records that.
 
 use super::credit::current;
 use crate::command::Detach;

@@ -1,6 +1,6 @@
-//! Forwarding: after the commands of an entry, copies of what subscriptions gave up are published to the
-//! queues that their rules name, one after the other, as many as there is room for. The rest waits in the
-//! state, and the next entries go on with it before anything that is newer.
+//! Executes forward rules (dead-lettering). After an entry's commands, copies of the messages that
+//! subscriptions gave up on are published to the target queues in order, within the entry's work budget. The
+//! rest stay in the state, and later entries forward them before anything newer.
 
 use std::collections::VecDeque;
 
@@ -142,7 +142,7 @@ impl Bodies {
             Some((of, first, body)) if (*of, *first) == (queue, chunk) => Ok(body.clone()),
             _ => {
                 let missing =
-                    || StoreError(format!("{queue:?} has no body at {chunk}, which is to be forwarded"));
+                    || StoreError(format!("{queue:?}: missing body at {chunk} for a pending forward"));
                 let body = rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
                 self.last = Some((queue, chunk, body.clone()));
                 Ok(body)

@@ -1,4 +1,4 @@
-//! Sweeping what deleted queues and ended producers left behind, a bounded number of rows a tick.
+//! Garbage-collects the rows of deleted queues and ended producer sessions, a bounded number per tick.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! Giving out the ids of new members. An id is used once, by one data directory: those that come to nothing
-//! are lost.
+//! Allocates node ids for new members. Each id belongs to one data directory and is never reused, even if the
+//! join fails.
 
 use crate::command::GiveNodeIds;
 use crate::error::Done;

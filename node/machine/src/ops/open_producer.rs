@@ -1,9 +1,8 @@
-//! Opening a producer session. Each time it gets a new epoch, which fences what still travels under the old
-//! one.
+//! Opens a producer session. Each open starts a new epoch, which fences in-flight requests of the old one.
 //!
-//! Whoever opens it by its name alone becomes its holder. Resuming is for the holder: it repeats what it has
-//! no receipt for under the old sequence numbers, which would be taken for another's if somebody used the
-//! session in between (P5).
+//! A client that opens a session by name alone becomes its holder. Only the holder may resume it: resuming
+//! resends unconfirmed messages under their old sequence numbers, which would be mistaken for duplicates if
+//! another client had used the session in between (P5).
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -54,7 +53,7 @@ pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
 }
 
 fn missing(id: u64) -> StoreError {
-    StoreError(format!("producer {id} has a name and no row"))
+    StoreError(format!("producer {id} has a name but no row"))
 }
 
 /// Adds a session that was never opened.

@@ -1,8 +1,8 @@
-//! Appending messages to a queue, once however often they are sent (P5).
+//! Idempotent publishing: messages are appended once, however often they are resent (P5).
 //!
-//! A session's batches continue each other without gaps. What is sent again is answered from its receipts,
-//! which are kept until the producer says that it has them. A batch that is known in part is appended from
-//! there on. A message that the queue has already by its id gets a receipt for that one.
+//! A session's batches have consecutive sequence numbers. A resent batch is answered from stored receipts,
+//! which are kept until the producer acknowledges them. If only the start of a batch is known, the remainder
+//! is appended. A message whose id is already in the queue gets the receipt of the existing message.
 
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
@@ -61,7 +61,8 @@ fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Publish
     let row = current_in(tx, namespace, command.producer, command.epoch)?;
     let (first, count) = (command.first_seq, command.lengths.len() as u64);
     if command.acked_seq > row.last_seq {
-        let problem = format!("{} was not published yet: the last is {}", command.acked_seq, row.last_seq);
+        let problem =
+            format!("{} is beyond the last published sequence number, {}", command.acked_seq, row.last_seq);
         return Err(Refusal::Invalid { field: "acked_seq", problem: problem.into() }.into());
     }
     let acked = row.acked_seq.max(command.acked_seq);
@@ -102,7 +103,8 @@ fn receipts<S: Store>(
         }
         if run.queue != id.queue {
             let problem = format!(
-                "sequence number {seq} was published to another queue, or to one of this name that was deleted"
+                "sequence number {seq} was already used for another queue, or for a deleted queue of this \
+                 name"
             );
             return Err(Refusal::Invalid { field: "queue", problem: problem.into() }.into());
         }

@@ -1,6 +1,6 @@
-//! The KV of a namespace: small values that transactions write. A key has a version, which grows with every
-//! write in the namespace: so no two values ever had the same, and a key that went and came again is told
-//! from one that stayed.
+//! Writes to a namespace's key-value store, which holds small values written by transactions. Versions come
+//! from a counter that grows with every write in the namespace. They are never reused, so a key that was
+//! deleted and recreated is distinguishable from an unchanged one.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -74,7 +74,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     let (namespace, name) = key::of_deadline_kv(row)?;
     let key = key::kv(namespace, KvKey::stored(&name)?);
     let old: Value = row::get(&tx.rows, &key)?
-        .ok_or_else(|| StoreError(format!("the key {name:?} expires and is not there")))?;
+        .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no row")))?;
     let counts = tx.namespace(namespace)?;
     counts.kv_keys = counts.kv_keys.saturating_sub(1);
     counts.kv_bytes = counts.kv_bytes.saturating_sub((name.len() + old.value.len()) as u64);

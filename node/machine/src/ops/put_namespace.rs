@@ -1,9 +1,9 @@
-//! Creating, changing and deleting namespaces.
+//! Creates, updates and deletes namespaces.
 //!
-//! A namespace is deleted when it is empty. What it leaves behind are names: positions and tokens under them,
-//! and versions of its KV, are not used again by a namespace of the same name (P2, P4). So much is remembered
-//! of each; beyond [`NAMESPACES_MAX`] of them one becomes part of a floor, above which every new namespace
-//! begins, as `former.rs` does it with queues.
+//! Only an empty namespace can be deleted. It leaves a tombstone, so that a later namespace of the same name
+//! does not reuse its positions, lease tokens or key versions (P2, P4). Beyond [`NAMESPACES_MAX`] tombstones,
+//! one is merged into a lower bound above which every new namespace starts, as `tombstone.rs` does for
+//! queues.
 
 use bytes::Bytes;
 

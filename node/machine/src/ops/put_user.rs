@@ -1,8 +1,8 @@
-//! Creating, changing and deleting users.
+//! Creates, updates and deletes users.
 //!
-//! A user's revision grows with every change. A command says by which revision it was permitted, and is
-//! refused if there is another by the time it is applied (`Tx::revision_of`): so permissions are looked at in
-//! one place, where commands come in, and hold exactly from the entry that changed them.
+//! A user's revision grows with every change. A command carries the revision under which it was authorized,
+//! and is rejected if that has changed by the time it is applied (`Tx::revision_of`). Permissions are
+//! therefore checked in one place, on admission, and a change takes effect exactly at its log entry.
 
 use crate::command::{PutUser, User};
 use crate::error::Done;

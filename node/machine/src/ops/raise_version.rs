@@ -1,5 +1,5 @@
-//! Raising the active version. Whether every member reads the next one is the leader's to see to before it
-//! proposes this; a program that does not has stopped at the entry.
+//! Raises the cluster's active format version. The leader must verify that every member supports the new
+//! version before proposing this; a build that does not support it stops at the entry.
 
 use crate::command::RaiseVersion;
 use crate::error::Done;

@@ -1,4 +1,4 @@
-//! The ranges of a settle: which of them can be carried out, and which leases they speak of.
+//! Validates the ranges of a settle request and matches them to leases.
 
 use quorate_simpoint::{Bug, planted};
 use twox_hash::XxHash3_64;
@@ -36,7 +36,7 @@ impl Range {
         let refused = |field, problem| Err(Refusal::Invalid { field, problem });
         let invalid = |field, problem: &str| refused(field, Problem::from(problem));
         let outcome = match Outcome::try_from(range.outcome) {
-            Ok(Outcome::Unspecified) | Err(_) => return invalid("outcome", "is not known"),
+            Ok(Outcome::Unspecified) | Err(_) => return invalid("outcome", "unknown value"),
             Ok(outcome) => outcome,
         };
         if range.count == 0 {
@@ -50,7 +50,7 @@ impl Range {
         }
         match outcome {
             Outcome::Ack | Outcome::Park if range.delay_ms != 0 => {
-                return invalid("delay_ms", "must be 0: nothing is delayed by it");
+                return invalid("delay_ms", "must be 0 when acknowledging or parking");
             }
             Outcome::Retry | Outcome::Release if range.delay_ms > BACKOFF_MS_MAX => {
                 let (found, limit) = (range.delay_ms, BACKOFF_MS_MAX);
@@ -71,7 +71,7 @@ impl Range {
                 return invalid("reason", &format!("is longer than {REASON_BYTES_MAX} bytes"));
             }
             if reasons.get(reason as usize - 1).is_none() {
-                return invalid("reason", "names none of the reasons");
+                return invalid("reason", "index is outside the list of reasons");
             }
         }
         let (first, first_token, delay_ms) = (range.first_position, range.first_token, range.delay_ms);

@@ -1,4 +1,4 @@
-//! The requirements of a transaction.
+//! Evaluates the preconditions of a transaction.
 
 use super::put;
 use crate::command::{
@@ -23,7 +23,7 @@ pub(super) fn require<S: Store>(
     let queue = |tx: &Tx<'_, S>, name: &str| lookup::queue(&tx.rows, &command.namespace, name);
     let found = match &require.condition {
         None => {
-            let problem = "a requirement has no condition that this version knows";
+            let problem = "a precondition is empty or unsupported by this version";
             return Err(Refusal::Invalid { field: "require", problem: problem.into() }.into());
         }
         Some(Condition::Version(RequireVersion { key, version })) => {

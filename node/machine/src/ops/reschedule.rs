@@ -1,4 +1,4 @@
-//! Cancelling a message that is not due yet, alone or in a transaction, and moving its time.
+//! Cancels a delayed message, alone or in a transaction, or changes its delivery time.
 
 use crate::command::{Cancel, Reschedule};
 use crate::error::{Done, Stop};

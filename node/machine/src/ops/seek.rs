@@ -1,6 +1,5 @@
-//! Moving a subscription, and emptying a queue: the subscription begins anew under another number, so that
-//! nothing has to go through what it has been at, however much that is. Its consumers follow, see
-//! [`following`].
+//! Seeks a subscription or purges a queue. The subscription restarts under a new internal id, so the cost
+//! does not depend on the size of its old delivery state. Its consumers then migrate: see [`following`].
 
 use super::create_sub::{add_sub, begin_to_look, position_of};
 use super::delete_sub::{give_up, sweep_chunks};
@@ -66,7 +65,7 @@ fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Ve
         from = Key::read(&row)?.next();
         let first = key::last_u64(&row)?;
         let run = runs::get(&tx.rows, id, first)?
-            .ok_or_else(|| StoreError(format!("the held run at {first} has no row")))?;
+            .ok_or_else(|| StoreError(format!("missing row for the leased run at {first}")))?;
         let cost = if sub.is_keyed() || run.noted { run.count } else { 1 };
         *left = left.checked_sub(cost).ok_or(Refusal::LimitReached {
             what: "leases that are held while a queue is purged (a seek of each subscription to the latest message takes leases away)",

@@ -1,8 +1,8 @@
-//! Settling leases.
+//! Settles leases: acknowledges, extends, retries, releases or parks messages.
 //!
-//! Acknowledgements and extensions of a settle are carried out first, then the others, each in the order
-//! given; ranges given one after the other that continue each other count as one. What goes back revokes the
-//! leases behind it in its order: ranges that speak of those and come later find them stale.
+//! Acknowledgements and extensions are applied first, then the other outcomes, each in request order.
+//! Adjacent contiguous ranges count as one. Requeuing a message revokes the leases ordered after it, so later
+//! ranges that refer to those leases find them stale.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,10 +1,10 @@
-//! Letting time pass: leases end, retries and delayed messages fall due, messages expire, batches get too old
-//! to be retained, jobs go on, idle producer sessions and deleted queues go.
+//! Advances time: expires leases and messages, makes retries and delayed messages ready, enforces retention,
+//! continues background jobs, and removes idle producer sessions and deleted queues.
 //!
-//! A tick carries out what is due in the order of the keys of its deadlines, within [`TICK_ROWS`]. Of
-//! what concerns many messages it does the first, and leaves the deadline of the others, which stays due: the
-//! leader proposes another tick at once. So what stands at one time in one subscription is carried out in
-//! order of position, and a message whose time has come and whose turn has not is where it was.
+//! A tick processes due deadlines in key order, within [`TICK_ROWS`]. If a deadline covers many messages, the
+//! tick handles the first ones and leaves the deadline due, and the leader proposes another tick immediately.
+//! Messages of one subscription that are due at the same time are thus processed in position order, and a due
+//! message keeps its state until it is processed.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_simpoint::{Bug, local_clock_ms, planted};

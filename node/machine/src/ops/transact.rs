@@ -1,9 +1,9 @@
-//! Transactions: everything, or nothing (P6).
+//! Atomic transactions (P6).
 //!
-//! The parts are carried out one after the other, requirements first; what is refused takes back those before
-//! it. In a producer session a transaction is carried out once: its receipt stays until the producer has it.
-//! Transactions of a session do not depend on each other, so their numbers need not be without gaps; whoever
-//! opens the session again fences what is still under way, and what then has no receipt never will.
+//! The parts are applied in sequence, preconditions first; a rejected part rolls back the earlier ones.
+//! Within a producer session a transaction is applied at most once, and its receipt is kept until the
+//! producer acknowledges it. A session's transactions are independent, so their sequence numbers may have
+//! gaps. Reopening the session fences those in flight: one that has no receipt by then never gets one.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! Redriving and discarding parked messages: at once if they are few, otherwise as a job that ticks carry on
-//! with.
+//! Redrives or discards parked messages: immediately if there are few, otherwise as a job that ticks
+//! continue.
 //!
-//! A job goes through the parked runs in order of position, then, if it concerns whole keys, through the
-//! keys.
+//! A job visits the parked runs in position order and then, if it covers whole keys, the keys.
 
 use prost::Message as _;
 

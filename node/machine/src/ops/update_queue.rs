@@ -1,4 +1,4 @@
-//! Changing a queue's settings.
+//! Updates a queue's settings.
 
 use bytes::Bytes;
 

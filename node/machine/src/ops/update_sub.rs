@@ -1,4 +1,4 @@
-//! Changing a subscription's settings, and pausing it.
+//! Updates a subscription's settings, and pauses or resumes it.
 
 use super::update_queue::check_revision;
 use crate::command::{Filter, Pause, UpdateSub};
@@ -22,7 +22,7 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
         ("per_key_inflight", sub.settings.per_key_inflight == resolved.per_key_inflight),
     ] {
         if !same {
-            let problem = "cannot be changed: make another subscription";
+            let problem = "cannot be changed; create a new subscription";
             return Err(Refusal::Invalid { field, problem: problem.into() }.into());
         }
     }

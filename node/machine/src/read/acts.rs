@@ -1,4 +1,4 @@
-//! Who administered what.
+//! Queries the audit log.
 
 use super::error::ReadError;
 use super::rows::first_not;

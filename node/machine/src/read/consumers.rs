@@ -1,4 +1,4 @@
-//! Which consumer sessions there are.
+//! Lists consumer sessions.
 
 use bytes::Bytes;
 
@@ -70,7 +70,7 @@ pub fn consumers_of(
         from = Key::read(&key)?.next();
         let consumer = key::last_u64(&key)?;
         let row: Option<Consumer> = row::get(store, &key::consumer(consumer))?;
-        let row = row.ok_or_else(|| StoreError(format!("the attached consumer {consumer} has no row")))?;
+        let row = row.ok_or_else(|| StoreError(format!("missing row for attached consumer {consumer}")))?;
         found.push(info(consumer, id, row));
     }
     Ok(found)

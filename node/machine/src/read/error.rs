@@ -1,4 +1,4 @@
-//! Why a question has no answer.
+//! The error type of queries.
 
 use crate::error::Stop;
 use crate::reply::Refusal;

@@ -1,4 +1,4 @@
-//! Why a subscription hands out nothing, or no more.
+//! Explains why a subscription is not delivering messages.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! What a consumer holds, for the stream that takes its session up.
+//! Lists a consumer's leases, for the stream that resumes its session.
 
 use super::rows::{place, sub_row};
 use crate::effect::Lease;

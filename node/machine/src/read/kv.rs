@@ -1,4 +1,4 @@
-//! The KV of a namespace.
+//! Reads a namespace's key-value store.
 
 use bytes::Bytes;
 
@@ -67,7 +67,7 @@ pub fn kv_keys(
         if found.len() == limit || bytes > PEEK_BYTES_MAX {
             return Ok((found, true));
         }
-        let unreadable = || StoreError("a key of the KV cannot be read".into());
+        let unreadable = || StoreError("cannot decode a KV key".into());
         let name = row.get(keys.len()..).ok_or_else(unreadable)?;
         let name = String::from_utf8(name.to_vec()).map_err(|_| unreadable())?;
         bytes += name.len() + value.len();

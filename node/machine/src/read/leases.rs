@@ -1,4 +1,4 @@
-//! The messages of a lease, for whoever sends them out.
+//! Reads the messages of a lease for delivery.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Reading a queue like a log: what it stores, from a position or a time on, whoever is done with it.
+//! Reads a queue like a log: all stored messages from a position or a time onward, acknowledged or not.
 
 use bytes::Bytes;
 
@@ -68,7 +68,7 @@ pub fn messages(
             chunk::at_time(store, id, start.at, first, end)?
         }
         Err(_) => {
-            let problem = format!("{} is not known", start.kind);
+            let problem = format!("unknown value {}", start.kind);
             return Err(Refusal::Invalid { field: "start", problem: problem.into() }.into());
         }
     };

@@ -1,4 +1,4 @@
-//! Which namespaces there are, what they have and may have.
+//! Lists namespaces with their usage and quotas.
 
 use super::error::ReadError;
 use super::rows;
@@ -56,7 +56,7 @@ pub fn namespaces(
     let (mut found, mut default_is_ahead) = (Vec::new(), after < default);
     loop {
         let row = store.first(&from, &end)?;
-        let unreadable = || StoreError("a namespace's name cannot be read".into());
+        let unreadable = || StoreError("cannot decode a namespace name".into());
         let next = match &row {
             Some((key, _)) => Some(std::str::from_utf8(&key[all.len()..]).map_err(|_| unreadable())?),
             None => None,

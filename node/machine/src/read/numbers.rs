@@ -1,4 +1,4 @@
-//! Where numbers go on after data was lost.
+//! Computes where numbering resumes after data loss.
 
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces, Queue, Sub};

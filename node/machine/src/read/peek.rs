@@ -1,4 +1,4 @@
-//! Looking at messages without leasing them.
+//! Reads messages without leasing them.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Which producer sessions there are.
+//! Lists producer sessions.
 
 use super::error::ReadError;
 use super::rows;
@@ -44,10 +44,10 @@ pub fn producers(
         if found.len() == limit {
             return Ok((found, true));
         }
-        let unreadable = || StoreError("a producer's name cannot be read".into());
+        let unreadable = || StoreError("cannot decode a producer name".into());
         let id = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
         let producer: Option<Producer> = row::get(store, &key::producer(id))?;
-        let producer = producer.ok_or_else(|| StoreError(format!("producer {id} has a name and no row")))?;
+        let producer = producer.ok_or_else(|| StoreError(format!("producer {id} has a name but no row")))?;
         let Producer { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms, .. } = producer;
         found.push(ProducerInfo { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms });
         from = Key::read(&row)?.next();

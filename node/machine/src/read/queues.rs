@@ -1,4 +1,4 @@
-//! Which queues there are.
+//! Lists queues.
 
 use super::error::ReadError;
 use super::rows::{self, queue_row, sub_row};
@@ -70,7 +70,7 @@ pub fn queues(
         if found.len() == limit {
             return Ok((found, true));
         }
-        let unreadable = || StoreError("a queue's name cannot be read".into());
+        let unreadable = || StoreError("cannot decode a queue name".into());
         let name = std::str::from_utf8(key.get(all.len()..).ok_or_else(unreadable)?);
         let queue = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
         found.push(info(store, QueueId { namespace, queue }, name.map_err(|_| unreadable())?)?);

@@ -1,4 +1,4 @@
-//! The rows with which questions begin.
+//! Row lookups shared by the queries.
 
 use prost::Message;
 

@@ -1,4 +1,4 @@
-//! How a subscription stands.
+//! Subscription statistics.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,4 +1,4 @@
-//! What became of a message.
+//! Reads a message's trace: the recorded events of its lifecycle.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub fn trace(
     let id = lookup::queue(store, namespace, queue)?;
     let row = queue_row(store, id)?;
     if row.settings.trace_bytes == 0 {
-        let problem = "the queue keeps no trace";
+        let problem = "tracing is not enabled for this queue";
         return Err(Refusal::Invalid { field: "trace_bytes", problem: problem.into() }.into());
     }
     if !(1..row.next_position).contains(&position) {

@@ -1,4 +1,4 @@
-//! Users, and whether a revision of one is the last.
+//! Reads users, and checks whether a user's revision is current.
 
 use super::error::ReadError;
 use super::rows;
@@ -39,7 +39,7 @@ pub fn users(store: &impl Read, after: &str, limit: u32) -> Result<(Vec<UserInfo
         if found.len() == limit {
             return Ok((found, true));
         }
-        let unreadable = || StoreError("a user's name cannot be read".into());
+        let unreadable = || StoreError("cannot decode a user name".into());
         let name = row.get(all.len()..).ok_or_else(unreadable)?;
         let name = String::from_utf8(name.to_vec()).map_err(|_| unreadable())?;
         found.push(info(name, row::decode(&row, value)?));

@@ -1,19 +1,19 @@
-//! Who gets what, once for each touched subscription after the commands of an entry.
+//! Assigns ready messages to consumers. Runs once per affected subscription after an entry's commands.
 //!
-//! Order `none`: what was given back goes first, by position, then the tail. The consumers with credit left
-//! are served in the order of their ids, beginning after the one served last; each is given at most its share
-//! of what is there, rounded up, so that one with a large credit does not take a small backlog from all
-//! others. What remains because some had less credit than their share is dealt again in the same way.
+//! Order `none`: requeued messages go first, by position, then the tail. Consumers with credit left are
+//! served round-robin by id. Each gets at most its share of the available messages, rounded up, so that a
+//! consumer with a large credit cannot take all of a small backlog. Messages left over because some consumers
+//! had less credit than their share are distributed again in the same way.
 //!
-//! Order `key`: the same with what is on offer. Before each round, whoever holds messages of a key gets more
-//! of them.
+//! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer that holds
+//! messages of a key gets more of that key.
 //!
-//! A message with which consumers died goes out alone: to one that holds nothing, and gets nothing else until
-//! it is settled. So that there is one, whoever attached first gets nothing but such messages while there are
-//! any.
+//! A suspect message, one that consumers died while holding, is delivered in isolation: to a consumer that
+//! holds nothing, and that gets nothing else until it settles the message. To guarantee such a consumer, the
+//! one that attached first gets only suspect messages while there are any.
 //!
-//! Order `total`: only the consumer that attached first is served, with the lowest message that is in its
-//! order and not leased. If that waits for a retry, or is blocked, it holds up everything behind it.
+//! Order `total`: only the consumer that attached first is served, with the lowest unleased message in the
+//! order. If that message is waiting for a retry or is blocked, it holds up all later ones.
 
 use std::collections::BTreeSet;
 
@@ -248,7 +248,7 @@ fn continue_keys<S: Store>(
             return Ok(true);
         }
         let lane = u64::from_be_bytes(
-            value[..].try_into().map_err(|_| StoreError("a key's hash is not 8 bytes".into()))?,
+            value[..].try_into().map_err(|_| StoreError("a key hash is not 8 bytes".into()))?,
         );
         let run = runs::at(&tx.rows, id, position)?
             .ok_or_else(|| lanes::lost(LaneId { sub: id, lane }, position))?;
@@ -281,7 +281,7 @@ fn next_waiting(
         }
     }
     if found.is_empty() {
-        return Err(StoreError(format!("{id:?} counts waiting consumers and has none")));
+        return Err(StoreError(format!("{id:?} has a nonzero waiting counter but no waiting consumer")));
     }
     Ok(found)
 }
@@ -398,7 +398,7 @@ fn lease_new<S: Store>(
     room: &mut Allowance,
 ) -> Result<Run, StoreError> {
     if count == 0 {
-        return Err(StoreError(format!("{id:?} counts ready messages and has none")));
+        return Err(StoreError(format!("{id:?} has a nonzero ready counter but no ready message")));
     }
     let first = tx.sub(id)?.cursor;
     let count = within_bytes(tx, id, consumer, (first, count))?;

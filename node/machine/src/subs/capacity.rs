@@ -1,5 +1,5 @@
-//! The limits of a queue and of its subscriptions: exact, because they are applied here. The length of a
-//! queue is that of its longest subscription.
+//! Enforces the size limits of queues and subscriptions. They are exact because they are checked at apply
+//! time. A queue's length is that of its longest subscription.
 
 use super::complete::drop_part;
 use super::runs;

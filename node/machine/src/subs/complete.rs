@@ -1,4 +1,4 @@
-//! Messages that a subscription is done with: they are taken out of what they stand in, and counted.
+//! Completes messages in a subscription: removes them from its delivery state and updates its counters.
 
 use super::chunks::release;
 use super::runs::{self, Run, State};

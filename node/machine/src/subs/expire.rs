@@ -1,4 +1,4 @@
-//! Messages whose time to live is over.
+//! Expires messages whose time to live has elapsed.
 
 use super::complete::{Why, count_out, take_out};
 use super::lanes;

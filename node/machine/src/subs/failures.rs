@@ -1,4 +1,4 @@
-//! Why messages failed: the last few reasons of each, for whoever has to decide what becomes of it.
+//! Records the last few failure reasons of each message, for diagnosis.
 
 use prost::Message as _;
 

@@ -1,4 +1,4 @@
-//! Which messages a subscription takes.
+//! Validates and evaluates subscription filters.
 
 use prost::Message as _;
 use quorate_terms::pattern;
@@ -14,7 +14,7 @@ pub(crate) fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal>
     Refusal::unless_at_most("filter", filter.headers.len(), FILTER_HEADERS_MAX, "headers")?;
     Refusal::unless_at_most("filter", filter.encoded_len(), FILTER_BYTES_MAX, "bytes encoded")?;
     if filter.headers.iter().any(|header| header.name.is_empty()) {
-        return invalid("a header needs a name");
+        return invalid("a header name must not be empty");
     }
     pattern::check(&filter.subject).or_else(invalid)?;
     Ok(Some(filter).filter(|filter| **filter != Filter::default()))

@@ -1,11 +1,10 @@
-//! Consumers whose subscription got another number, or was deleted.
+//! Migrates consumers after a seek or a purge, and ends them after their subscription is deleted.
 //!
-//! They are listed under the subscription's seat, which stays. A seek or a purge gives the subscription
-//! another number at once; its consumers follow one after the other, as many as there is room for, and ticks
-//! go on with the rest. Who follows loses what it held under the former number, lease by lease, and gets
-//! something again when it has. Until then its leases are as good as lost already: they stand under a number
-//! that nobody looks at. In the same way the consumers of a deleted subscription end one after the other, and
-//! nothing is to be had from any of them in the meantime.
+//! Consumers are indexed by the subscription's seat, an id that never changes. A seek or a purge gives the
+//! subscription a new internal id immediately. Its consumers migrate one by one within the entry's work
+//! budget, and later ticks handle the rest. A migrating consumer drops its old leases one by one, and gets
+//! new messages once all are dropped. The old leases are void from the start, because nothing reads the old
+//! id. The consumers of a deleted subscription are likewise ended one by one, and are unusable meanwhile.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -124,7 +123,7 @@ fn lose<S: Store>(
             return Ok(Some(first));
         }
         let run = runs::get(&tx.rows, former, first)?
-            .ok_or_else(|| StoreError(format!("the held run at {first} has no row")))?;
+            .ok_or_else(|| StoreError(format!("missing row for the leased run at {first}")))?;
         runs::check_holder(&run, former, consumer)?;
         runs::erase_abandoned(tx, former, &run)?;
         if let Some((consumer, lease)) = run.lease(former) {
@@ -148,7 +147,7 @@ fn end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, mut in_any_case: bool) -> Resu
         }
         let consumer = last_u64(&row)?;
         if tx.consumer(consumer)?.seat_id() != seat {
-            return Err(StoreError(format!("consumer {consumer} is listed where it is not")));
+            return Err(StoreError(format!("consumer {consumer} is indexed under the wrong subscription")));
         }
         forget(tx, consumer)?;
         tx.effects.push(Effect::Ended { consumer });

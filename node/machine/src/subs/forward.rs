@@ -1,5 +1,5 @@
-//! What a subscription gives up and has a forward rule for: it is noted while the commands of an entry are
-//! carried out, and copies are published after them, by `ops/forward.rs`.
+//! Collects the messages that match a forward rule while an entry's commands are applied. `ops/forward.rs`
+//! publishes the copies afterwards.
 
 use super::runs::Run;
 use crate::command::{Forward, ForwardOn};
@@ -16,7 +16,7 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     for to in rules.queues() {
         Name::of("forward", to)?;
         if to == queue {
-            let problem = format!("{to} would get back what it gives up: name another queue");
+            let problem = format!("queue {to} cannot forward to itself; choose another queue");
             return Err(Refusal::Invalid { field: "forward", problem: problem.into() });
         }
     }
@@ -67,7 +67,7 @@ pub(crate) fn note<S: Store>(
         return Ok(());
     }
     let row: Forwarding = row::get(&tx.rows, &key::forward(sub))?
-        .ok_or_else(|| StoreError(format!("{sub:?} has no row of what it forwards")))?;
+        .ok_or_else(|| StoreError(format!("missing forward rules row for {sub:?}")))?;
     let to = row.rules.to(on);
     let mut at = run.first;
     while !to.is_empty() && at < run.end() {

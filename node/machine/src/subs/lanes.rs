@@ -1,12 +1,11 @@
-//! Order `key`: the order inside each key, whose lane is named by a hash of the key.
+//! Per-key ordering for order `key`. Each key has a lane, identified by the key's hash.
 //!
-//! Of the messages of a key that are neither done, delayed nor parked away, one stands outside its queue: the
-//! one on offer, in a ready run like any message of a subscription without order. Leased ones are listed in
-//! the lane. All others are queued: in waiting runs, or in retrying or blocked ones. While a key is leased or
-//! parked nothing of it is on offer. So nothing here grows with the number of messages that wait, but their
-//! own rows on disk.
+//! Among a key's messages that are not done, delayed or parked out of the lane, at most one is *offered*: it
+//! is in a ready run, like any message of an unordered subscription. Leased messages are listed in the lane.
+//! All others are queued in waiting, retrying or blocked runs. While a key is leased or parked, none of its
+//! messages is offered. Waiting messages therefore cost only their own rows on disk.
 //!
-//! Whoever changes a lane calls [`advance`] at the end, which offers what can be offered.
+//! Code that changes a lane must finish by calling [`advance`], which offers the next eligible message.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,9 +1,9 @@
-//! What happens to messages inside a subscription, between publish and gone: [`scan`] takes them in,
-//! [`assign`] leases them, [`requeue`] takes them back, [`park`] sets them aside, [`complete`] lets them go.
-//! [`runs`] keeps where they stand, [`lanes`] the order inside each key; [`capacity`] and [`retain`] say what has
-//! to leave, and [`sweep`] has what is not retained leave. [`chunks`] are deleted when no subscription needs
-//! them any more. [`skip`] leaves out positions that were lost. [`trace`] records what became of messages,
-//! where a queue asks for it; [`forward`] notes what is to be forwarded.
+//! The message lifecycle within a subscription. [`scan`] admits messages, [`assign`] leases them, [`requeue`]
+//! returns them, [`park`] dead-letters them and [`complete`] finishes them. [`runs`] tracks their states and
+//! [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what must be dropped, and [`sweep`]
+//! enforces retention. [`chunks`] are deleted when no subscription needs them. [`skip`] skips positions after
+//! data loss. [`trace`] records message events if the queue enables it, and [`forward`] collects the messages
+//! to forward.
 
 pub(crate) mod assign;
 pub(crate) mod capacity;

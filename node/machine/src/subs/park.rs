@@ -1,4 +1,4 @@
-//! Setting messages aside, and taking them up again.
+//! Parks (dead-letters) messages and redrives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

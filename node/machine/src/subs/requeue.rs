@@ -1,5 +1,5 @@
-//! Leases that end without an acknowledgement: where their messages go, and what that means for those leased
-//! behind them.
+//! Handles leases that end without an acknowledgement: decides the next state of their messages and of the
+//! messages leased after them.
 
 use quorate_simpoint::{Bug, planted};
 

@@ -1,10 +1,11 @@
-//! What a queue retains. A batch of messages, a chunk, leaves the disk when it is not within the bounds that
-//! are set and every subscription is done with it; without `until_done` it leaves as soon as it is not within
-//! the bounds, and what is not done of it is dropped. Here is what the bounds say; `sweep.rs` carries it out.
+//! The retention policy. A chunk (a batch of messages) is deleted when it is outside the retention limits and
+//! every subscription has finished with it. Without `until_done` it is deleted as soon as it is outside the
+//! limits, and its unfinished messages are dropped. This module evaluates the limits; `sweep.rs` enforces
+//! them.
 //!
-//! Of age, size and number the oldest batches are beyond first, so one position per queue says how far that
-//! has got ([`Queue::kept_from`]). Which messages are the latest of their keys is kept in two indexes.
-//! [`keeps`] is the only place that says whether the bounds keep a chunk.
+//! Age, size and count limits affect the oldest chunks first, so one position per queue records the progress
+//! ([`Queue::kept_from`]). Two indexes track the latest message of each key. [`keeps`] is the only function
+//! that decides whether a chunk is retained.
 
 use std::collections::BTreeMap;
 

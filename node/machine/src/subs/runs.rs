@@ -1,9 +1,9 @@
-//! The interval map of a subscription: where the positions below the cursor stand. Those without a run are
-//! done.
+//! A subscription's interval map. A run is a range of positions below the cursor that share a state;
+//! positions without a run are done.
 //!
-//! A run's row comes with its index rows (ready, held, deadline, parked) and is counted in its subscription
-//! and its holder. [`write`] and [`erase`] keep the index rows, [`count`] and [`uncount`] the counters:
-//! cutting a run in pieces changes rows, but no counter.
+//! Each run has index rows (ready, held, deadline, parked) and is counted in its subscription and its
+//! consumer. [`write`] and [`erase`] maintain the index rows, and [`count`] and [`uncount`] the counters:
+//! splitting a run changes rows but no counter.
 
 use bytes::Bytes;
 use prost::Message;
@@ -146,10 +146,10 @@ impl Run {
             5 => State::Parked,
             6 => State::Blocked,
             7 => State::Waiting,
-            other => return Err(StoreError(format!("a run has the unknown state {other}"))),
+            other => return Err(StoreError(format!("a run has unknown state {other}"))),
         };
         let priority = u8::try_from(row.priority)
-            .map_err(|_| StoreError(format!("a run has the priority {}", row.priority)))?;
+            .map_err(|_| StoreError(format!("a run has invalid priority {}", row.priority)))?;
         let first = key::last_u64(key)?;
         let row::Run { count, attempt, kept, noted, deaths, .. } = row;
         Ok(Run { first, count, attempt, state, priority, kept, noted, deaths })
@@ -213,8 +213,10 @@ pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>,
 fn ready_within(rows: &impl Read, sub: SubId, from: &Key, to: &Key) -> Result<Option<Run>, StoreError> {
     let Some((key, _)) = rows.first(from, to)? else { return Ok(None) };
     let first = key::last_u64(&key)?;
-    get(rows, sub, first)?
-        .map_or_else(|| Err(StoreError(format!("the ready run at {first} has no row"))), |run| Ok(Some(run)))
+    get(rows, sub, first)?.map_or_else(
+        || Err(StoreError(format!("missing row for the ready run at {first}"))),
+        |run| Ok(Some(run)),
+    )
 }
 
 /// The runs that `consumer` holds and that overlap `from..to`, in order of position.
@@ -238,7 +240,7 @@ pub(crate) fn held(
         };
         let first = key::last_u64(&key)?;
         let run = get(rows, sub, first)?;
-        let run = run.ok_or_else(|| StoreError(format!("the held run at {first} has no row")))?;
+        let run = run.ok_or_else(|| StoreError(format!("missing row for the leased run at {first}")))?;
         next = run.end().max(first.saturating_add(1));
         if run.end() > from {
             runs.push(run);

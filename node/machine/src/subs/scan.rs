@@ -1,9 +1,9 @@
-//! A subscription examines each message once, in order of position. The message is then ready, delayed or
-//! filtered out.
+//! Scans new messages. A subscription examines each message once, in position order, and classifies it as
+//! ready, delayed or filtered out.
 //!
-//! Mostly there is nothing to see: then nothing is written, and the messages lie in the subscription's tail,
-//! which stretches from its cursor to the queue's end. Where a message needs a row of its own, what lies
-//! before it in the tail gets one too.
+//! Usually nothing needs to be written: the messages stay in the subscription's tail, the range from its
+//! cursor to the end of the queue. When a message needs its own row, the part of the tail before it gets one
+//! too.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,9 +1,9 @@
-//! Consumers whose sessions are over: what they held is ready again in its place, without an attempt counted.
-//! If a consumer died, each message counts that, and is exhausted after `max_deaths` in a row.
+//! Releases the leases of ended consumer sessions. The messages become ready again at their original
+//! positions, without counting an attempt. If the consumer died, each message counts a death, and is
+//! exhausted after `max_deaths` in a row.
 //!
-//! The session ends at once. Its leases are released in order of position, as many as there is room for, and
-//! ticks go on with the rest: until then nobody else gets those messages, and nobody settles them, since whom
-//! they were leased to is gone.
+//! The session ends immediately. Its leases are released in position order within the entry's work budget,
+//! and later ticks release the rest. Until then those messages can be neither redelivered nor settled.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -79,7 +79,7 @@ fn release<S: Store>(
         }
         begun = true;
         let run = runs::get(&tx.rows, sub, first)?
-            .ok_or_else(|| StoreError(format!("the held run at {first} has no row")))?;
+            .ok_or_else(|| StoreError(format!("missing row for the leased run at {first}")))?;
         runs::check_holder(&run, sub, consumer)?;
         let to = if whole { run.end() } else { run.first + run.count.min(tx.room_in(sub)?) };
         let part = runs::take(tx, sub, &run, run.first, to)?;

@@ -1,4 +1,4 @@
-//! Positions that may have been given out before data was lost: a queue goes on above them.
+//! Advances a queue past the positions that may have been issued before a data loss.
 
 use super::scan::end_tail;
 use crate::store::{Store, StoreError};

@@ -1,5 +1,5 @@
-//! Letting go of what a queue does not retain any more: see `retain.rs`. Whatever asks for it does as much as
-//! there is room for, and has ticks go on with the rest.
+//! Deletes messages that are no longer retained (see `retain.rs`). The entry that triggers a sweep does as
+//! much as its work budget allows, and later ticks do the rest.
 
 use bytes::Bytes;
 

@@ -1,9 +1,7 @@
-//! Traces: what became of the messages of queues that keep a record of it, published by whom, leased to whom,
-//! settled how.
+//! Records message traces for queues that enable them: the publisher, each consumer and each outcome.
 //!
-//! What happens is noted while an entry is applied, in stretches of messages that share a fate, and written
-//! at its end: a row for each queue, however many messages it is about. A queue keeps so many bytes of rows
-//! as its setting says, the last ones.
+//! Events are collected as ranges of messages while an entry is applied, and written at its end as one row
+//! per queue. A queue keeps its most recent trace rows, up to the configured number of bytes.
 
 use std::collections::BTreeMap;
 
@@ -130,7 +128,7 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, until: u64) -> Res
             return Ok(false);
         }
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
-            return Err(StoreError(format!("{id:?} counts rows of its trace and has none")));
+            return Err(StoreError(format!("{id:?} has a nonzero trace counter but no trace row")));
         };
         tx.rows.remove(&Key::read(&row)?, &value)?;
         let queue = tx.queue(id)?;

@@ -1,12 +1,11 @@
-//! The messages of one publish, but for their bytes.
+//! The chunk row: the metadata of one published batch. The message bytes are in a separate body row.
 //!
-//! Layout: what it has (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`] and
-//! [`KEY_HASHES`]), time of publishing (u64, ms), xxh3-128 of the body row, encoded bytes that the queue was
-//! published before (u64); with [`SAME_EXPIRY`] the time at which all of them expire (u64, ms); for each
-//! message the offset (u32) in the body row at which it ends; and, each only if the chunk has it, for each
-//! message the hash of its key (u64, 0: none), when it is due (u64, ms), when it expires (u64, ms, 0: never),
-//! its priority (1 byte), the hash of its id (u128, 0: none), the xxh3-128 of its key (u128). Ends instead of
-//! lengths: the size of any stretch of messages is one subtraction.
+//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`] and [`KEY_HASHES`]),
+//! publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue before this
+//! chunk (u64). With [`SAME_EXPIRY`], the shared expiry time (u64, ms) follows. Then comes each message's end
+//! offset (u32) in the body row. Last are the per-message arrays, each present only if flagged: key hash
+//! (u64, 0: none), due time (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0:
+//! none), xxh3-128 of the key (u128). Storing end offsets makes the size of any range one subtraction.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;
@@ -109,7 +108,7 @@ impl Chunk {
 
     pub(crate) fn decode(key: &[u8], row: Bytes) -> Result<Self, StoreError> {
         let first = key::last_u64(key)?;
-        let bad = || StoreError(format!("the chunk at {first} has a length of {} bytes", row.len()));
+        let bad = || StoreError(format!("the chunk at {first} has an invalid length of {} bytes", row.len()));
         let flags = *row.first().ok_or_else(bad)?;
         let head = HEAD_BYTES + if flags & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES };
         let each = END_BYTES + width_of(flags);

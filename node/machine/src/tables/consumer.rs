@@ -1,4 +1,4 @@
-//! Consumer sessions, as their rows have them.
+//! Row types for consumer sessions.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,4 +1,4 @@
-//! Why messages failed, as their rows have it.
+//! Row types for message failure reasons.
 
 /// See [`super::Table::Failures`].
 #[derive(Clone, PartialEq, prost::Message)]

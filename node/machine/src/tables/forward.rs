@@ -1,4 +1,4 @@
-//! What subscriptions forward, and what of that is still to be done.
+//! Row types for forward rules and pending forwards.
 
 use crate::command::{Forward, ForwardOn};
 

@@ -1,4 +1,4 @@
-//! What stands in rows for the keys and ids of messages. Frozen like the tables.
+//! The hashes that represent message keys and ids in rows. Frozen, like the tables.
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 

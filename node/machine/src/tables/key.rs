@@ -1,4 +1,4 @@
-//! Building and taking apart keys. The layouts stand at [`Table`].
+//! Builds and parses row keys. The layouts are documented on [`Table`].
 
 mod catalogue;
 mod deadline;
@@ -134,7 +134,7 @@ impl Key {
     /// A key that was read back from the store.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, StoreError> {
         if bytes.is_empty() || bytes.len() > KEY_BYTES_MAX {
-            return Err(StoreError(format!("a key of {} bytes", bytes.len())));
+            return Err(StoreError(format!("invalid key length of {} bytes", bytes.len())));
         }
         Ok(Self { len: 0, bytes: [0; KEY_BYTES_MAX] }.raw(bytes))
     }

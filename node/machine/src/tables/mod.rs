@@ -1,9 +1,9 @@
 //! The schema: every table, with the layout of its keys and values.
 //!
-//! A key is the table's byte, then the fields of the key in order: integers big-endian (namespaces and
-//! subscriptions 4 bytes, queues, positions, times and sessions 8), names as their bare bytes at the end. So
-//! the order of keys is the order of what they name, and everything of one queue in a table is one range. The
-//! bytes of the tables and the tags of the values are frozen: they are on disks and in snapshots.
+//! A key is the table's byte followed by its fields: big-endian integers (4 bytes for namespaces and
+//! subscriptions; 8 for queues, positions, times and sessions), and any name as raw bytes at the end. Keys
+//! therefore sort by their fields, and one queue's rows in a table form a single range. Table bytes and value
+//! tags are frozen, because they are stored on disk and in snapshots.
 
 pub(crate) mod chunk;
 mod consumer;

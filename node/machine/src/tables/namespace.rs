@@ -1,4 +1,4 @@
-//! The rows of namespaces.
+//! Row types for namespaces.
 
 use prost::Message;
 

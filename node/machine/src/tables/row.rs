@@ -1,5 +1,5 @@
-//! The values of the tables. Protobuf, written by prost: fields in the order of their tags and defaults left
-//! out, so a value has one encoding. Tags are frozen.
+//! Row values, encoded as protobuf by prost. Fields are written in tag order and defaults are omitted, so
+//! each value has exactly one encoding. Tags are frozen.
 
 use bytes::Bytes;
 use prost::Message;
@@ -449,7 +449,7 @@ pub(crate) struct ProducerRun {
 
 /// Decodes the value of a row.
 pub(crate) fn decode<T: Message + Default>(key: &[u8], value: Bytes) -> Result<T, StoreError> {
-    T::decode(value).map_err(|error| StoreError(format!("the row at {key:02x?} cannot be read: {error}")))
+    T::decode(value).map_err(|error| StoreError(format!("cannot decode the row at {key:02x?}: {error}")))
 }
 
 /// Reads and decodes a row.

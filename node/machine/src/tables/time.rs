@@ -1,4 +1,4 @@
-//! What time it is in the state, and when something is due there.
+//! Reads the state's current time and its next deadline.
 
 use super::{Table, key, row};
 use crate::store::{Read, StoreError};

@@ -1,4 +1,4 @@
-//! What a queue's trace has on record.
+//! Row types for message traces.
 
 /// What became of messages at one time. See [`super::Table::Trace`].
 #[derive(Clone, PartialEq, prost::Message)]

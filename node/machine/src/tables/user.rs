@@ -1,4 +1,4 @@
-//! The rows of users.
+//! Row types for users.
 
 use prost::Message;
 

@@ -1,4 +1,4 @@
-//! What a message may be.
+//! Validates the content of a message.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -72,13 +72,13 @@ fn check(message: &Message) -> Result<(), Refusal> {
     Refusal::unless_at_most("content_type", message.content_type.len(), CONTENT_TYPE_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("headers", message.headers.len(), HEADERS_MAX, "headers")?;
     let header_bytes = message.headers.iter().map(|header| header.name.len() + header.value.len()).sum();
-    Refusal::unless_at_most("headers", header_bytes, HEADER_BYTES_MAX, "bytes, names included")?;
+    Refusal::unless_at_most("headers", header_bytes, HEADER_BYTES_MAX, "bytes including names")?;
     Refusal::unless_at_most("body", message.body.len(), BODY_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("delay_ms", message.delay_ms, DELAY_MS_MAX, "ms")?;
     Refusal::unless_at_most("ttl_ms", message.ttl_ms, TTL_MS_MAX, "ms")?;
     Refusal::unless_at_most("priority", message.priority, PRIORITY_MAX, "")?;
     if message.delay_ms != 0 && message.deliver_at_ms != 0 {
-        let problem = "one of delay_ms and deliver_at_ms can be given, not both";
+        let problem = "delay_ms and deliver_at_ms are mutually exclusive";
         return Err(Refusal::Invalid { field: "deliver_at_ms", problem: problem.into() });
     }
     Ok(())

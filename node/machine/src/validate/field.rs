@@ -1,4 +1,4 @@
-//! What one field may say.
+//! Validates individual command fields.
 
 use crate::limits::MESSAGE_ID_BYTES_MAX;
 use crate::names::Name;
@@ -34,7 +34,7 @@ pub(crate) fn sub(
 /// A message is named by its position or by its id.
 pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
     if position != 0 && !id.is_empty() {
-        return invalid("id", "one of position and id can be given, not both");
+        return invalid("id", "position and id are mutually exclusive");
     }
     at_most("id", id.len() as u64, MESSAGE_ID_BYTES_MAX as u64, "bytes")
 }

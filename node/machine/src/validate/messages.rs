@@ -1,4 +1,4 @@
-//! What is published and settled.
+//! Validates publish and settle commands.
 
 use super::field::{at_most, invalid, queue};
 use crate::command::{Publish, Settle, SettleRange};
@@ -20,13 +20,14 @@ pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
 /// There are messages, not too many, and their lengths are those of the bytes.
 pub(super) fn batch(lengths: &[u32], bytes: usize) -> Result<(), Refusal> {
     if !(1..=PUBLISH_MESSAGES_MAX).contains(&lengths.len()) {
-        let problem = format!("{}, and a batch holds 1 to {PUBLISH_MESSAGES_MAX}", lengths.len());
+        let problem =
+            format!("got {} messages, but a batch must have 1 to {PUBLISH_MESSAGES_MAX}", lengths.len());
         return invalid("messages", problem);
     }
     at_most("messages", bytes as u64, PUBLISH_BYTES_MAX as u64, "bytes in a batch")?;
     let sum: u64 = lengths.iter().map(|length| u64::from(*length)).sum();
     if sum != bytes as u64 {
-        return invalid("lengths", format!("they add up to {sum}, not {bytes}"));
+        return invalid("lengths", format!("the sum is {sum}, expected {bytes}"));
     }
     Ok(())
 }

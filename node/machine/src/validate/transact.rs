@@ -1,4 +1,4 @@
-//! A transaction: each of its parts, and how many there are.
+//! Validates the parts of a transaction and their counts.
 
 use super::field::{at_most, invalid, message, namespace};
 use super::messages::{batch, ranges, reasons};
@@ -53,29 +53,29 @@ fn counts(command: &Transact) -> Result<(), Refusal> {
     let messages = publish.iter().map(|publish| publish.lengths.len() as u64).sum();
     let bytes = publish.iter().map(|publish| publish.messages.len() as u64).sum();
     let parts = TRANSACTION_PARTS_MAX as u64;
-    at_most("require", require.len() as u64, parts, "requirements in a transaction")?;
+    at_most("require", require.len() as u64, parts, "preconditions in a transaction")?;
     let held = require.iter().map(|require| match &require.condition {
         Some(Condition::Held(leases)) => u64::from(leases.count),
         _ => 0,
     });
-    at_most("require", held.sum(), SETTLE_MESSAGES_MAX, "messages that are required to be held")?;
+    at_most("require", held.sum(), SETTLE_MESSAGES_MAX, "messages in lease preconditions")?;
     ranges("settle", settle.iter().map(|lease| &lease.range))?;
-    at_most("cancel", cancel.len() as u64, parts, "messages that a transaction cancels")?;
-    at_most("take_parked", take_parked.len() as u64, parts, "parked messages that a transaction takes")?;
+    at_most("cancel", cancel.len() as u64, parts, "cancelled messages in a transaction")?;
+    at_most("take_parked", take_parked.len() as u64, parts, "parked messages in a transaction")?;
     at_most("publish", publish.len() as u64, parts, "batches in a transaction")?;
     at_most("publish", messages, TRANSACTION_MESSAGES_MAX as u64, "messages in a transaction")?;
     at_most("publish", bytes, PUBLISH_BYTES_MAX as u64, "bytes in a transaction")?;
     at_most("put", put.len() as u64, parts, "keys in a transaction")?;
     let changes = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
     if require.len() + changes == 0 {
-        return invalid("transaction", "there is nothing in it");
+        return invalid("transaction", "must not be empty");
     }
     Ok(())
 }
 
 fn require(require: &Require) -> Result<(), Refusal> {
     match &require.condition {
-        None => invalid("require", "a requirement has no condition that this version knows"),
+        None => invalid("require", "a precondition is empty or unsupported by this version"),
         Some(Condition::Version(RequireVersion { key, .. })) => KvKey::of(key).map(drop),
         Some(Condition::Tail(RequireTail { queue, .. })) => Name::of("queue", queue).map(drop),
         Some(Condition::LengthBelow(RequireLengthBelow { queue, subscription, .. })) => {
@@ -98,7 +98,7 @@ fn put(put: &Put) -> Result<(), Refusal> {
     at_most("value", put.value.len() as u64, KV_VALUE_BYTES_MAX as u64, "bytes")?;
     at_most("ttl_ms", put.ttl_ms, TTL_MS_MAX, "ms")?;
     if put.delete && (!put.value.is_empty() || put.ttl_ms != 0) {
-        return invalid("delete", "a key that is deleted has neither a value nor a time to live");
+        return invalid("delete", "a delete cannot have a value or a time to live");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a user may be.
+//! Validates a user's credentials and grants.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,18 @@ pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
     Name::of("name", &command.name)?;
     let Some(user) = &command.user else { return Ok(()) };
     at_most("user", user.encoded_len() as u64, USER_BYTES_MAX as u64, "bytes")?;
-    at_most("password", user.password.len() as u64, PASSWORD_HASH_BYTES_MAX as u64, "bytes of a hash")?;
+    at_most(
+        "password",
+        user.password.len() as u64,
+        PASSWORD_HASH_BYTES_MAX as u64,
+        "bytes in a password hash",
+    )?;
     at_most("tokens", user.tokens.len() as u64, TOKENS_MAX as u64, "tokens")?;
     at_most("grants", user.grants.len() as u64, GRANTS_MAX as u64, "grants")?;
     user.tokens.iter().try_for_each(token)?;
     let names: BTreeSet<&str> = user.tokens.iter().map(|token| token.name.as_str()).collect();
     if names.len() != user.tokens.len() {
-        return invalid("tokens", "two have the same name");
+        return invalid("tokens", "token names must be unique");
     }
     user.grants.iter().try_for_each(grant)
 }
@@ -31,7 +36,10 @@ pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
 fn token(token: &ApiToken) -> Result<(), Refusal> {
     Name::of("token", &token.name)?;
     if token.hash.len() != TOKEN_HASH_BYTES {
-        return invalid("tokens", format!("a hash has {TOKEN_HASH_BYTES} bytes, got {}", token.hash.len()));
+        return invalid(
+            "tokens",
+            format!("a token hash must be {TOKEN_HASH_BYTES} bytes, got {}", token.hash.len()),
+        );
     }
     Ok(())
 }
@@ -47,13 +55,15 @@ fn grant(grant: &Grant) -> Result<(), Refusal> {
         || permissions.len() != grant.permissions.len()
         || !permissions.iter().all(is_known)
     {
-        return invalid("permissions", "one or more of those that there are, each once");
+        return invalid("permissions", "must list one or more known permissions, without duplicates");
     }
     if grant.gives(Permission::Admin) && (grant.resource != Resource::Queue as i32 || grant.pattern != "*") {
-        return invalid("pattern", "admin is for everything in a namespace: the pattern is *");
+        return invalid("pattern", "admin applies to a whole namespace, so the pattern must be *");
     }
     match Resource::try_from(grant.resource) {
-        Ok(Resource::Subject) if grant.pattern.is_empty() => invalid("pattern", "it names no subject"),
+        Ok(Resource::Subject) if grant.pattern.is_empty() => {
+            invalid("pattern", "a subject pattern must not be empty")
+        }
         Ok(Resource::Subject) => match pattern::check(&grant.pattern) {
             Ok(()) => Ok(()),
             Err(problem) => invalid("pattern", problem),
@@ -61,11 +71,12 @@ fn grant(grant: &Grant) -> Result<(), Refusal> {
         Ok(Resource::Queue | Resource::Key) => {
             let name = grant.pattern.strip_suffix('*').unwrap_or(&grant.pattern);
             if grant.pattern.is_empty() || name.len() > KV_KEY_BYTES_MAX || name.contains('*') {
-                let rule = format!("a name, or its beginning and a *, of at most {KV_KEY_BYTES_MAX} bytes");
+                let rule =
+                    format!("must be a name, or a prefix followed by *, of at most {KV_KEY_BYTES_MAX} bytes");
                 return invalid("pattern", rule);
             }
             Ok(())
         }
-        Err(_) => invalid("resource", format!("{} is not known", grant.resource)),
+        Err(_) => invalid("resource", format!("unknown value {}", grant.resource)),
     }
 }

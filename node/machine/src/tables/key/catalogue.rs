@@ -1,4 +1,4 @@
-//! Keys of users and namespaces, of traces and of what is forwarded.
+//! Row keys for users, namespaces, traces and forwarding.
 
 use super::{Key, QueueId, SubId};
 use crate::names::Name;
