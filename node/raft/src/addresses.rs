@@ -1,8 +1,8 @@
-//! Where members are that came back under other addresses.
+//! Tracks members that restart with new addresses.
 //!
-//! In each hello a node says where it is. If that is not what the membership has, the claim is looked at:
-//! once the member answers there, connections go there. The leader writes the new addresses into the
-//! membership, and then that counts again.
+//! Each node announces its addresses in the hello handshake. If they differ from the membership, they are
+//! verified, and used for connections once the member responds there. The leader then writes them into the
+//! membership, which becomes authoritative again.
 
 use std::collections::BTreeMap;
 

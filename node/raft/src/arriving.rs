@@ -1,5 +1,5 @@
-//! The part of a snapshot that has arrived. It outlives the stream that brought it, so that another stream
-//! can resume there. It does not outlive the process.
+//! A partially received snapshot. It outlives its stream, so that another stream can resume the transfer, but
+//! does not survive a restart.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

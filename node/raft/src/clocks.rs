@@ -1,5 +1,5 @@
-//! The wall clocks of the other nodes. They come with votes and with the answers to heartbeats, so a leader
-//! knows those of a majority from its first moment.
+//! Tracks the wall clocks of the other nodes. Votes and heartbeat responses carry them, so a leader knows the
+//! clocks of a majority as soon as it is elected.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,14 @@
-//! Comparing replicas while they run (P10): those that applied the same entries must hold the same rows.
+//! Detects replica divergence at run time (P10): replicas that applied the same entries must hold the same
+//! rows.
 //!
-//! Each replica keeps the digests that its state had at its last checkpoints. A heartbeat asks for the digest
-//! at one of them, and the answer carries it; while nothing is written, where the leader stands is one, too.
-//! When two differ, the leader asks everybody for that one. Whoever has not what a majority of the voters has
-//! is stopped, the leader included. If no majority is found in time, because too few answer or all differ,
-//! the followers that differ from the leader are stopped: it cannot be told who is right, and going on with
-//! both is worse.
+//! Each replica keeps the state digests of its recent checkpoints; on an idle cluster the leader's current
+//! index also counts as one. A heartbeat requests the digest at a checkpoint, and the response carries it. On
+//! a mismatch the leader requests that digest from all members, and any replica that disagrees with a
+//! majority of the voters is stopped, including the leader. If no majority emerges in time, because too few
+//! respond or all differ, the followers that differ from the leader are stopped: the correct state is
+//! unknown, and running with both is worse.
 //!
-//! What an answer says of an index is true for good, whoever leads: it was applied, so it was committed.
+//! A reported digest stays valid across leader changes, because an applied index is committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -197,7 +198,8 @@ impl Comparison {
             *agreed = answer.index.max(*agreed);
         } else if found.dispute.is_none() {
             tracing::error!(
-                "at index {} node {node} has the digest {}, this one {}: the others are asked",
+                "state digest mismatch at index {}: node {node} has {}, this node has {}; checking the \
+                 other members",
                 answer.index,
                 hex(&answer.digest),
                 hex(&mine.digest)

@@ -1,5 +1,5 @@
-//! How this node is doing: how much room its disk has, whether the log goes on, and whether others are to
-//! lead.
+//! Monitors the local node: its free disk space, whether log writes are stalled, and whether it should give
+//! up leadership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,12 +1,12 @@
-//! How the voters stand: whether new bytes may be taken, and who had better lead. Figures in, verdicts out;
-//! nothing here looks at a clock or at a disk.
+//! Decides from the voters' disk reports whether to accept new data and which node should lead. Pure
+//! functions: nothing here reads a clock or a disk.
 //!
-//! What commits needs a majority with room. So the leader takes new bytes as long as a majority of the voters
-//! is known to have more than its reserve, and refuses them before that is no longer so: what is left then,
-//! the reserves of a majority, is for what makes room (settles, purges, deletes). A voter that is full is
-//! like one that is down: a minority of them stops nobody. A follower that nobody needs is sent nothing more
-//! before it is quite full: what it has left is for the snapshot that lets it go on once there is less to
-//! hold.
+//! A commit needs a majority with free space. The leader accepts new data while a majority of the voters is
+//! known to have more free space than their reserves, and rejects it before that stops being true. The
+//! reserves remain for operations that free space (settles, purges, deletes). A full voter is treated like
+//! one that is down, so a full minority blocks nothing. Replication to a follower that the quorum does not
+//! need pauses before its disk is completely full, which leaves space for the snapshot that it catches up
+//! from once the state has shrunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Why a replica cannot go on.
+//! The error type for starting and running a replica.
 
 use openraft::errors::Fatal;
 
@@ -8,11 +8,12 @@ use crate::types::Types;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// Settings that contradict each other.
-    #[error("the raft settings are not usable: {0}")]
+    #[error("invalid Raft settings: {0}")]
     Settings(String),
     /// The state is of a version that this program cannot read.
     #[error(
-        "the state is of version {active} and this program reads up to version {reads_to}: run a newer program"
+        "the state has format version {active}, but this build supports up to version {reads_to}: upgrade \
+         this node"
     )]
     NewerState {
         /// The active version in it.

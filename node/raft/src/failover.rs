@@ -1,12 +1,13 @@
-//! Replaces a leader whose process is gone at once, instead of after its lease.
+//! Fast failover: replaces a leader whose process has exited without waiting for its lease to expire.
 //!
-//! Each follower holds a connection to the leader. When it breaks, the follower connects again; if that is
-//! *refused*, the host answers and the process does not: the follower gives up the leader's lease and
-//! campaigns. A silent leader gives no refusal and is left to the timers.
+//! Each follower holds a connection to the leader and reconnects when it breaks. A *refused* connection means
+//! that the host is up and the process is not, so the follower drops the leader's lease and starts an
+//! election. An unresponsive leader causes no refusal and is left to the election timeout.
 //!
-//! It is safe: votes are still persisted, the longer log still wins, a pre-vote still needs a majority, each
-//! of which judges with its own eyes. Only the lease is given up, and nothing is read by lease. A wrong
-//! refusal, as of a firewall, costs one needless election: each leadership is doubted once.
+//! This is safe: votes are still persisted, the longer log still wins, and a pre-vote still needs a majority
+//! of nodes that each check the leader themselves. Only the lease is dropped, and no read relies on it. A
+//! spurious refusal, for example from a firewall, costs one unnecessary election, because each leadership is
+//! challenged only once.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
             () = gone => {
-                tracing::warn!("the process of the leader (id {}) is gone", led.leader.unwrap_or(0));
+                tracing::warn!("the leader process (id {}) is down", led.leader.unwrap_or(0));
                 // Who is full, stalled or drained leaves it to the others, as long as they need for it. They
                 // may need its vote.
                 if replica.health().report().is_in_need(replica.settings().log_stall_after) {

@@ -1,4 +1,4 @@
-//! Why a replica must end, and where that is said.
+//! Fatal conditions that stop a replica, and the channel that reports them.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub enum Fatal {
         id: u64,
     },
     /// Most of the others are lost, and it goes on without them: it has to be started anew for that.
-    #[error("{name} goes on alone, as it was asked to")]
+    #[error("{name} is restarting as the only member, as requested by recovery")]
     Recovers {
         /// Its name.
         name: String,
@@ -30,8 +30,8 @@ pub enum Fatal {
     /// It leads with an entry that a peer cannot take: nothing behind it could be committed, and no other
     /// node can lead with it.
     #[error(
-        "{peer} takes messages of at most {limit} bytes, and entry {index} needs {bytes}. No client was told that the entry is \
-         stored; the other nodes go on without it"
+        "entry {index} needs {bytes} bytes, but {peer} accepts messages of at most {limit} bytes. The entry \
+         was not confirmed to any client; the other nodes continue without it"
     )]
     TooLarge {
         /// Index of the entry.
@@ -53,7 +53,8 @@ pub enum Fatal {
     },
     /// Its rows are not those of the others, though it applied the same entries.
     #[error(
-        "the state of this node is not that of the others: at index {index} its digest is {mine}, theirs is {theirs}"
+        "this node's state has diverged from the other nodes: at index {index} its digest is {mine}, theirs \
+         is {theirs}"
     )]
     Differs {
         /// Where they were compared.

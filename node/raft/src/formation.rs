@@ -1,12 +1,12 @@
-//! How a cluster forms out of new nodes.
+//! Bootstraps a cluster from new nodes.
 //!
-//! Every node that was started with `--bootstrap` asks the others who they are. Only when all of them are new
-//! does the first of the list draw the cluster's id and number the nodes in the order of the list; it writes
-//! its own identity first, then tells the others theirs until each has it on disk. Only then does the log
-//! begin. A founder that dies half way starts over from its own identity with the same numbers.
+//! Every node started with `--bootstrap` asks the others for their identities. Only if all are new does the
+//! first node in the list generate the cluster id and number the nodes in list order. It persists its own
+//! identity, then sends the others theirs until each has persisted it. Only then does the log start. If this
+//! founding node crashes midway, it resumes from its own identity with the same numbering.
 //!
-//! A node that finds a cluster joins it (`joining.rs`), also if the others know its name: it has lost its
-//! data, and does not come back under its old id.
+//! A node that finds an existing cluster joins it (`joining.rs`), even if its name is already a member: in
+//! that case it has lost its data, and must not reuse its old id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,15 +63,15 @@ pub enum Founding {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FormationError {
     /// The list does not name this node, or names somebody twice.
-    #[error("--bootstrap must name {name:?} once, and no node twice")]
+    #[error("--bootstrap must include {name:?} and must not list any node twice")]
     BadList {
         /// This node.
         name: String,
     },
     /// There is a cluster, and this node is no part of it.
     #[error(
-        "{at} belongs to cluster {cluster}, and {name} is not a member of it: --bootstrap forms a cluster out of \
-         new nodes only"
+        "{at} belongs to cluster {cluster}, and {name} is not a member of it: --bootstrap only forms a \
+         cluster from new nodes"
     )]
     AlreadyFormed {
         /// This node.
@@ -93,7 +93,7 @@ pub enum FormationError {
         cluster: String,
     },
     /// The answers make no sense together.
-    #[error("the cluster cannot form: {0}")]
+    #[error("cannot form the cluster: {0}")]
     Confused(String),
 }
 
@@ -158,7 +158,7 @@ impl Formation {
                 } else if hello.cluster_id.as_ref() == me.cluster_id && hello.node_id == id {
                     let incarnation = hello.incarnation.as_ref().try_into();
                     let incarnation =
-                        incarnation.map_err(|_| FormationError::Confused("a bad incarnation".into()))?;
+                        incarnation.map_err(|_| FormationError::Confused("invalid incarnation id".into()))?;
                     let client_addr = hello.client_addr.clone();
                     let versions = versions_from_wire(hello.versions)
                         .map_err(|why| FormationError::Confused(format!("{name}: {why}")))?;
@@ -185,7 +185,11 @@ impl Formation {
         let mut client = peers::client(&self.transport, addr);
         let asked = tokio::time::timeout(HELLO_TIMEOUT, client.adopt(request)).await;
         if let Ok(Err(status)) = asked {
-            tracing::warn!("{} at {addr} was not adopted yet: {}", hello.name, status.message());
+            tracing::warn!(
+                "{} at {addr} has not accepted its cluster identity yet: {}",
+                hello.name,
+                status.message()
+            );
         }
     }
 
@@ -195,7 +199,7 @@ impl Formation {
         let mut answers = Vec::new();
         for ((name, addr), answer) in self.bootstrap.iter().zip(futures::future::join_all(asked).await) {
             match &answer {
-                Ok(_) if told.remove(name).is_some() => tracing::info!("{name} at {addr} answers"),
+                Ok(_) if told.remove(name).is_some() => tracing::info!("{name} at {addr} is reachable"),
                 Err(why) if told.get(name) != Some(why) => {
                     tracing::info!("waiting for {name} at {addr}: {why}");
                     told.insert(name.clone(), why.clone());
@@ -218,7 +222,7 @@ impl Formation {
         };
         let answer = peers::greet(&self.transport, addr, request).await?;
         if answer.name != name {
-            return Err(format!("{:?} answers there; check --bootstrap", answer.name));
+            return Err(format!("found node {:?} at that address; check --bootstrap", answer.name));
         }
         Ok(answer)
     }
@@ -256,7 +260,7 @@ fn has_empty_log(hello: &wire::HelloResponse) -> bool {
 
 fn adopted(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
     let cluster_id = request.cluster_id.as_ref().try_into();
-    let cluster_id = cluster_id.map_err(|_| FormationError::Confused("a bad cluster id".into()))?;
+    let cluster_id = cluster_id.map_err(|_| FormationError::Confused("invalid cluster id".into()))?;
     Ok(Founding::Adopted { cluster_id, node_id: request.node_id })
 }
 

@@ -1,5 +1,5 @@
-//! The gate between versions: what this node's program reads and writes, which version is active, and the end
-//! of a replica that meets what its program cannot read.
+//! Version compatibility checks. Tracks the format versions that this build supports and the active version,
+//! and stops the replica when it encounters data that it cannot read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Gate {
         if self.versions().read(version) {
             return Ok(());
         }
-        let why = format!("it is of version {version}, and this program reads {}", self.versions());
+        let why = format!("it has format version {version}, but this build supports {}", self.versions());
         self.cannot_read(what, &why);
         Err(why)
     }

@@ -1,10 +1,9 @@
-//! What follows from how the disks are doing for who leads.
+//! Transfers leadership when the leader's disk is full or stalled, or its node is drained.
 //!
-//! Every node looks at its own disk (`disk_health.rs`), and says how it is in its answers to heartbeats. A
-//! leader that is short of room, whose log stands still or that is drained lets another lead that is better
-//! off; who is in need does not stand for election before the others had their time to. As long as there is
-//! room for what waits for a disk, others do not notice that it hangs; when there is none they wait, and the
-//! leader lets another lead much earlier.
+//! Every node monitors its own disk (`disk_health.rs`) and reports on it in heartbeat responses. An affected
+//! leader hands over to a healthier node, and an affected follower delays its candidacy so that others can
+//! win first. A stalled disk does not affect the other nodes while pending writes fit in the buffer. Once the
+//! buffer is full they must wait, so the leader hands over much sooner.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -97,7 +96,7 @@ impl Watch {
             let why = match own.is_unwell(settings.log_stall_after) {
                 true => problem(&own, settings.log_stall_after),
                 false if own.drained => "this node is drained",
-                false => "its log takes no more and nothing gets to the log's disk: look at the disk",
+                false => "log writes are stalled and the write buffer is full: check the disk",
             };
             self.hand_over(replica, why, to).await;
         }
@@ -109,7 +108,7 @@ impl Watch {
             return;
         }
         self.tried = Some(Instant::now());
-        tracing::warn!(to, why, "this leader lets another one lead");
+        tracing::warn!(to, why, "transferring leadership");
         replica.hand_over_to(to, HAND_OVER_TIMEOUT).await;
     }
 
@@ -130,7 +129,7 @@ impl Watch {
                 problem(own, stall_after)
             );
         } else {
-            tracing::warn!(free_bytes = own.free_bytes, "the disk of this node is well again");
+            tracing::warn!(free_bytes = own.free_bytes, "this node's disk is healthy again");
         }
     }
 }
@@ -154,20 +153,22 @@ fn spare(replica: &Replica, voters: &Voters<'_>) {
             replica.resets().reset(*id);
             tracing::warn!(
                 follower,
-                "it has less than three quarters of its reserve and gets no entries until it has all of it"
+                "pausing replication to a follower with under 75% of its disk reserve free, until all of it \
+                 is free"
             );
         } else {
-            tracing::warn!(follower, "it has room again or is needed, and gets entries");
+            tracing::warn!(
+                follower,
+                "resuming replication: the follower has disk space or is needed for quorum"
+            );
         }
     }
 }
 
 fn problem(own: &Report, stall_after: Duration) -> &'static str {
     match own.level() {
-        _ if own.is_stalled(stall_after) => {
-            "nothing that waits for the log's disk gets there: look at the disk"
-        }
-        Level::Short => "the disk of this node has less than its reserve: make room, or give it more",
-        _ => "the disk of this node is close to its reserve: make room, or give it more",
+        _ if own.is_stalled(stall_after) => "log writes are stalled: check the disk",
+        Level::Short => "free disk space is below the reserve: free up space or enlarge the disk",
+        _ => "free disk space is close to the reserve: free up space or enlarge the disk",
     }
 }

@@ -1,4 +1,4 @@
-//! Bytes as people read them.
+//! Formats bytes as hexadecimal.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,5 @@
-//! Snapshots that are being sent: the log keeps what their receivers need next, or they would need another
-//! one when they have it.
+//! Tracks snapshots in flight. The log retains the entries that follow them; otherwise a receiver would need
+//! another snapshot right after installing one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,11 @@
-//! How a new node becomes a member of a cluster that is there already.
+//! Joins a new node to an existing cluster.
 //!
-//! It asks for membership until the leader takes it in under an id that nobody had before, first without a
-//! vote. Then it writes its identity and follows the log; the leader gives it a vote when it has caught up.
-//! If a member of its name is there, which is gone for good, the new one takes its place in the same step.
+//! The node retries its join request until the leader adds it as a non-voter with a fresh id. It then
+//! persists its identity and replicates the log, and the leader promotes it to a voter when it has caught up.
+//! If a permanently lost member has the same name, the new node replaces it in the same step.
 //!
-//! Asking again is harmless: the leader knows the node by its incarnation.
+//! The request is idempotent: the leader recognizes the node by its incarnation, the unique id of its data
+//! directory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub struct TakenIn {
 
 /// The cluster does not take this node in, and asking again would not help.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("the cluster does not admit {name}: {why}")]
+#[error("the cluster rejected the join request of {name}: {why}")]
 pub struct Refused {
     /// This node.
     pub name: String,
@@ -77,7 +78,7 @@ impl Joiner {
                 match self.ask(&addr).await {
                     Ok(answer) if answer.node_id != 0 => {
                         let cluster_id = answer.cluster_id.as_ref().try_into();
-                        let bad = |_| self.refused("it named a cluster id that is not 16 bytes".into());
+                        let bad = |_| self.refused("the returned cluster id is not 16 bytes".into());
                         let cluster_id = cluster_id.map_err(bad)?;
                         let wire::JoinResponse { node_id, joined_at, .. } = answer;
                         return Ok(TakenIn { cluster_id, node_id, joined_at });
@@ -114,7 +115,7 @@ impl Joiner {
         let mut client = peers::client(&self.transport, addr);
         match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(tonic::Status::deadline_exceeded("no answer in time")),
+            Err(_) => Err(tonic::Status::deadline_exceeded("request timed out")),
         }
     }
 

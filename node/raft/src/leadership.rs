@@ -1,4 +1,4 @@
-//! Who leads the shard, as one replica knows it.
+//! A replica's view of the shard's current leader.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! openraft's wiring behind a face without generics.
+//! Wraps openraft in a non-generic API.
 //!
-//! Whoever instantiates openraft compiles it, so it happens in this crate and nowhere else. The rest of the
-//! node sees a [`Replica`]: propose an entry, pass a read barrier, know who leads. Towards the disk stands
-//! `quorate-storage` ([`log_store`], [`state_machine`]), towards the other nodes the peer API of
-//! `quorate-proto` ([`network`] out, [`service`] in, [`snapshot`] both ways).
+//! openraft's generic code is compiled wherever it is instantiated, so only this crate instantiates it. The
+//! rest of the node uses a [`Replica`] to propose entries, wait for read barriers and find the leader.
+//! Storage goes through `quorate-storage` ([`log_store`], [`state_machine`]). Communication uses the peer API
+//! of `quorate-proto`: [`network`] is outbound, [`service`] inbound and [`snapshot`] both.
 
 mod addresses;
 mod arriving;

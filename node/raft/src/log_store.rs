@@ -1,7 +1,7 @@
-//! openraft's log storage over [`ShardLog`]: translation only.
+//! Adapts [`ShardLog`] to openraft's log storage interface.
 //!
-//! openraft awaits these calls inside its one core task, so none of them waits for the disk but `save_vote`
-//! and `truncate_after`, which must.
+//! openraft awaits these calls in its single core task, so only `save_vote` and `truncate_after` wait for the
+//! disk, as they must.
 
 use std::fmt::Debug;
 use std::io;

@@ -1,9 +1,9 @@
-//! The members of a shard, and changing them one step at a time, without openraft's generics.
+//! A shard's membership and step-by-step membership changes, without openraft's generics.
 //!
-//! Each change says on which membership it is based, and is refused if that is no longer the one in force: so
-//! a change never undoes another. Voters change by joint consensus (Ongaro's thesis, 4.3): the change counts
-//! when a majority of the old and one of the new voters have it. A leader that dies in between leaves the
-//! joint membership behind, for the next to finish.
+//! Each change names the membership that it is based on, and is rejected if that is no longer current, so one
+//! change never undoes another. Voters change by joint consensus (Ongaro's thesis, 4.3): a change commits
+//! when majorities of both the old and the new voters have it. If the leader fails midway, the next leader
+//! completes the joint configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,16 +96,16 @@ impl Membership {
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum NotChanged {
     /// Another node leads.
-    #[error("another node leads")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Its id, if known.
         leader: Option<u64>,
     },
     /// Nothing was changed: another change is under way, or the membership is not the expected one any more.
-    #[error("the members are being changed: {0}")]
+    #[error("another membership change is in progress: {0}")]
     Busy(String),
     /// It was not done in time, or leadership was lost meanwhile: the membership will tell.
-    #[error("whether the members were changed is not known yet")]
+    #[error("the outcome of the membership change is not known yet")]
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! What a replica counts.
+//! Replica metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
-//! The outgoing half of replication: openraft's network over the peer API.
+//! Outbound replication: implements openraft's network interface over the peer API.
 //!
-//! One long append stream for each follower, a connection of its own for heartbeats and votes so that bulk
-//! data cannot delay them, another for snapshots.
+//! Each follower has one long-lived append stream. Heartbeats and votes use a separate connection so that
+//! bulk data cannot delay them, and snapshots use a third.
 
 mod abort_on_drop;
 mod greeting;
@@ -259,11 +259,11 @@ impl Connection {
             async move { if pre { client.pre_vote(request).await } else { client.vote(request).await } };
         let answer = self.within(option.hard_ttl(), RPCTypes::Vote, call).await?;
         if buggify("raft/network/lose_vote") {
-            return Err(incomplete("a vote answer that was lost"));
+            return Err(incomplete("the vote response was lost"));
         }
         self.shared.clocks.note(self.target, answer.clock_ms);
         let vote =
-            answer.vote.map(vote_from_wire).ok_or_else(|| incomplete("a vote answer without its vote"))?;
+            answer.vote.map(vote_from_wire).ok_or_else(|| incomplete("the vote response has no vote"))?;
         Ok(VoteResponse::new(vote, answer.last.map(log_id_from_wire), answer.granted))
     }
 
@@ -287,7 +287,7 @@ impl Connection {
     }
 
     fn takes_nothing(&self) -> Unreachable<Types> {
-        Unreachable::new(&AnyError::error(format!("the disk of {} takes nothing more", self.peer.name)))
+        Unreachable::new(&AnyError::error(format!("the disk of {} cannot accept more data", self.peer.name)))
     }
 
     /// Makes sure who is at the other end.
@@ -303,7 +303,7 @@ impl Connection {
             }
             Err(e) => {
                 if !matches!(e, peers::HelloError::Silent { .. }) && self.problem.is_news(&e.to_string()) {
-                    tracing::error!("not replicating to {}, and trying on: {e}", self.peer.name);
+                    tracing::error!("cannot replicate to {}, retrying: {e}", self.peer.name);
                 }
                 Err(Unreachable::new(&e))
             }
@@ -339,12 +339,12 @@ impl Connection {
         let (requests, guard) = abortable(input.map(move |request| append_to_wire(request, route.take())));
         let answers = self.client.append(requests).await.map_err(|s| rpc_error(&s))?.into_inner();
         if !self.greeting.is_of_this_connection() {
-            return Err(incomplete("a stream on another connection than its hello"));
+            return Err(incomplete("the connection changed after the handshake"));
         }
         let confirmed = shared.confirmed.clone();
         let answers = answers.map(move |answer| {
             if buggify("raft/network/break_stream") {
-                return Err(incomplete("an append answer that was lost"));
+                return Err(incomplete("the append response was lost"));
             }
             let result = answer_from_wire(answer.map_err(|s| rpc_error(&s))?)?;
             if let Ok(Some(last)) = &result {

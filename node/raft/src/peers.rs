@@ -1,4 +1,4 @@
-//! Connections to the other nodes, and the check of whom they lead to.
+//! Connects to other nodes and verifies their identities.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,7 +167,7 @@ pub(crate) async fn greet(
 ) -> Result<wire::HelloResponse, String> {
     let mut client = client(transport, addr);
     let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(request)).await;
-    let answer = answer.map_err(|_| "no answer within 1 s".to_owned())?;
+    let answer = answer.map_err(|_| "timed out after 1 s".to_owned())?;
     Ok(answer.map_err(|status| status.message().to_owned())?.into_inner())
 }
 
@@ -175,7 +175,7 @@ pub(crate) async fn greet(
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HelloError {
     /// It did not answer.
-    #[error("{name} at {addr} does not answer: {problem}")]
+    #[error("{name} at {addr} is unreachable: {problem}")]
     Silent {
         /// The peer.
         name: String,
@@ -185,7 +185,10 @@ pub enum HelloError {
         problem: String,
     },
     /// Somebody else answers at its address.
-    #[error("at {addr} answers {found}, not {name} (id {id}): check the addresses and the data directories")]
+    #[error(
+        "expected {name} (id {id}) at {addr}, but found {found}: check the addresses and the data \
+         directories"
+    )]
     Stranger {
         /// The address.
         addr: String,
@@ -197,7 +200,7 @@ pub enum HelloError {
         id: u64,
     },
     /// Its program cannot read what this leader writes.
-    #[error("{name} (id {id}) reads {versions}, and the cluster is at version {active}: upgrade it")]
+    #[error("{name} (id {id}) supports {versions}, but the cluster is at version {active}: upgrade it")]
     Unfit {
         /// The peer.
         name: String,
@@ -210,8 +213,8 @@ pub enum HelloError {
     },
     /// It lost entries that it had confirmed.
     #[error(
-        "{name} (id {id}) confirmed the log up to {confirmed} and now ends at {found}: its disk lost data; \
-         remove it and let it join as a new member"
+        "{name} (id {id}) acknowledged the log up to {confirmed}, but its log now ends at {found}: its disk \
+         lost data; remove it and add it as a new member"
     )]
     WentBack {
         /// The peer.
@@ -273,7 +276,7 @@ pub async fn hello(
     let answer = loop {
         let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
             .await
-            .map_err(|_| silent("no answer within 1 s".into()))?
+            .map_err(|_| silent("timed out after 1 s".into()))?
             .map_err(|status| silent(status.message().to_owned()))?
             .into_inner();
         let is_starting = answer.incarnation == peer.incarnation[..] && answer.tails.is_empty();
@@ -283,7 +286,7 @@ pub async fn hello(
         tokio::time::sleep(START_LOOK_INTERVAL).await;
     };
     if answer.cluster_id.is_empty() && answer.incarnation == peer.incarnation[..] {
-        return Err(silent("it has joined, and has not stored its identity yet".into()));
+        return Err(silent("it has joined but has not stored its identity yet".into()));
     }
     let same = answer.cluster_id.as_ref() == me.cluster_id
         && answer.node_id == id
@@ -291,7 +294,7 @@ pub async fn hello(
     if !same {
         let found = match answer.cluster_id.is_empty() {
             true => format!("{:?}, a new node without data", answer.name),
-            false => format!("{:?} (id {}) with another identity", answer.name, answer.node_id),
+            false => format!("{:?} (id {}) with a different identity", answer.name, answer.node_id),
         };
         let name = peer.name.clone();
         return Err(HelloError::Stranger { addr: peer.peer_addr.clone(), found, name, id });
@@ -303,7 +306,7 @@ pub async fn hello(
     }
     // A node that starts or stops has no log open: that says nothing of what is in it.
     let tail = answer.tails.iter().find(|t| t.shard == shard);
-    let tail = tail.ok_or_else(|| silent(format!("it does not serve shard {shard} now")))?;
+    let tail = tail.ok_or_else(|| silent(format!("it is not serving shard {shard}")))?;
     let last = tail.last.map(log_id_from_wire);
     match confirmed.get(id, shard, term) {
         Some(noted) if last.as_ref() < Some(&noted) => Err(HelloError::WentBack {

@@ -1,4 +1,4 @@
-//! A deadline that moves: work may take as long as it likes while something comes of it.
+//! An inactivity timeout: work may take any amount of time as long as it makes progress.
 
 use std::time::Duration;
 

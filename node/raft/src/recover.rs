@@ -1,9 +1,9 @@
-//! Going on after data was lost: a member that is left, or a node made from a backup, becomes the only one.
+//! Disaster recovery: makes a surviving member, or a node restored from a backup, the only member.
 //!
-//! Its log ends with what it has, committed or not, and two more entries: a membership of itself, and the
-//! beginning of a data-loss epoch. No other node can have entries of their term, since its own vote stands
-//! for that. Whoever of the others comes back with its data is told that it was removed: no new member gets
-//! an id that one of them may have.
+//! The node keeps its whole log, committed or not, and appends two entries: a membership of itself alone, and
+//! the start of a data-loss epoch. Its own vote guarantees that no other node has entries of that term. A
+//! former member that returns with its data is informed that it was removed, and no new member gets an id
+//! that a former member may have.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +68,7 @@ pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
         .membership()
         .get_node(&id)
         .cloned()
-        .ok_or_else(|| stopped("this node is no member in its own state"))
+        .ok_or_else(|| stopped("this node is not in its own stored membership"))
 }
 
 /// A membership of one node since an entry, as a state keeps it.

@@ -1,4 +1,4 @@
-//! One replica of one shard, without openraft's generics: what the rest of the node sees.
+//! One replica of one shard: the non-generic API that the rest of the node uses.
 
 mod keep_up;
 mod start;
@@ -50,16 +50,16 @@ pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum NotDone {
     /// Another node leads; nothing happened here.
-    #[error("another node leads")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Its id, if known.
         leader: Option<u64>,
     },
     /// This node leads but hears from no majority; nothing happened.
-    #[error("no majority of the members answers")]
+    #[error("a majority of the members is unreachable")]
     NoQuorum,
     /// The entry is longer than peers could take; nothing happened.
-    #[error("an entry has at most {limit} bytes, got {bytes}")]
+    #[error("a log entry can have at most {limit} bytes, got {bytes}")]
     TooLarge {
         /// Its length, in bytes.
         bytes: usize,
@@ -335,7 +335,7 @@ impl Replica {
     /// Stops the replica and its tasks; what was taken and not answered is answered «unknown».
     pub async fn shutdown(&self) {
         if let Err(e) = self.0.raft.shutdown().await {
-            tracing::error!("a task of the replica had failed: {e}");
+            tracing::error!("a replica task failed: {e}");
         }
         let tasks = std::mem::take(&mut *self.0.tasks.lock());
         for task in tasks {

@@ -1,7 +1,7 @@
-//! What the nodes say of their disks, and whom a node heard lead.
+//! Tracks the disk reports of the nodes, and the leader that a node last heard from.
 //!
-//! A report comes with every answer to a heartbeat, also where there is no answer: a follower whose disk
-//! hangs acknowledges nothing, and that is when its report matters.
+//! Every heartbeat response carries a report, even if it acknowledges nothing: a follower with a stalled disk
+//! cannot acknowledge, and that is when its report matters most.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -156,13 +156,17 @@ pub struct Short {
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let says = |Short { name, report }: &Short| {
-            let waits = if report.waiting { ", and a store of it waits for room" } else { "" };
+            let waits = if report.waiting { ", and a write is waiting for disk space" } else { "" };
             let (free, reserve) = (in_mib(report.free_bytes), in_mib(report.reserve_bytes));
-            format!("{name} has {free} free of a reserve of {reserve}{waits}")
+            format!("{name} has {free} free (reserve: {reserve}){waits}")
         };
         let (short, voters): (Vec<String>, usize) = (self.nodes.iter().map(says).collect(), self.voters);
         let majority = voters / 2 + 1;
-        write!(f, "{}; {majority} of {voters} voters must have more than their reserve", short.join(", "))
+        write!(
+            f,
+            "{}; {majority} of {voters} voters need more free disk space than their reserve",
+            short.join(", ")
+        )
     }
 }
 
@@ -240,8 +244,8 @@ mod tests {
         let nodes = vec![short("n2", report(12 << 20, false)), short("n3", report(4 << 10, true))];
         assert_eq!(
             Shortage { nodes, voters: 3 }.to_string(),
-            "n2 has 12 MiB free of a reserve of 64 MiB, n3 has 4 KiB free of a reserve of 64 MiB, and a store of it \
-             waits for room; 2 of 3 voters must have more than their reserve"
+            "n2 has 12 MiB free (reserve: 64 MiB), n3 has 4 KiB free (reserve: 64 MiB), and a write is \
+             waiting for disk space; 2 of 3 voters need more free disk space than their reserve"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Brings the state to the disk at a steady pace, and keeps the log within its bound: bytes decide, not
-//! entries, since an entry may hold one message or thousands.
+//! Flushes the state to disk periodically and keeps the Raft log within its size limit. The limit is in
+//! bytes, since an entry may hold one message or thousands.
 
 use std::time::Duration;
 
@@ -33,24 +33,24 @@ pub async fn run(replica: Replica) {
         replica.arriving().expire(is_short);
         let bytes_max = bound(is_short, settings.log_bytes_max);
         if let Err(e) = let_go_of_laggards(&replica, asked.take(), bytes_max) {
-            tracing::warn!("the log is not looked at: {e}");
+            tracing::warn!("failed to check the log size: {e}");
             return; // the log is damaged, and its store has stopped
         }
         if replica.state().flushed() != replica.state().applied().last
             && let Err(e) = replica.state().flush().await
         {
-            tracing::warn!("the state is not flushed: {e}");
+            tracing::warn!("failed to flush the state: {e}");
             return; // the store has stopped
         }
         match keep_within_bounds(&replica, bytes_max).await {
             Ok(upto) => asked = upto,
             Err(e) => {
-                tracing::warn!("the log is not purged: {e}");
+                tracing::warn!("failed to purge the log: {e}");
                 return; // the replica has stopped
             }
         }
         if let Err(e) = spared.look(&replica).await {
-            tracing::warn!("the log is not purged: {e}");
+            tracing::warn!("failed to purge the log: {e}");
             return; // the replica has stopped
         }
     }
@@ -169,7 +169,7 @@ fn let_go_of_laggards(replica: &Replica, asked: Option<u64>, bytes_max: u64) -> 
             tracing::warn!(
                 follower = follower.name,
                 log_bytes = log.bytes(),
-                "the log is not kept any longer for a follower that does not keep up: it will get a snapshot"
+                "no longer retaining the log for a lagging follower: it will catch up from a snapshot"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The incoming half: the peer API, which checks who is speaking and hands over to the shard's replica.
+//! The inbound peer API: verifies the sender's identity and dispatches to the shard's replica.
 
 mod convert;
 mod in_batches;
@@ -136,23 +136,23 @@ impl PeerApi {
 
     /// The replica that a request is meant for, if it is meant for this node at all.
     fn replica(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
-        let route = route.ok_or_else(|| Status::invalid_argument("a request without a route"))?;
+        let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
         let me = self.0.me.read();
         let me = me.as_ref().ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
         if route.cluster_id.as_ref() != me.cluster_id || route.to != me.node_id {
             let to = route.to;
             return Err(Status::failed_precondition(format!(
-                "the request is for node {to} of another cluster or another node; this is {} (id {})",
+                "the request for node {to} reached the wrong node or cluster; this is {} (id {})",
                 me.name, me.node_id
             )));
         }
         let replicas = self.0.replicas.read();
         let replica = replicas.get(&route.shard);
-        let replica = replica.ok_or_else(|| Status::unavailable("the shard is not served here (yet)"))?;
+        let replica = replica.ok_or_else(|| Status::unavailable("the shard is not available here yet"))?;
         match replica.incarnation_of(route.from) {
             Some(known) if known != route.from_incarnation.as_ref() && !planted(Bug::AmnesiaAccepted) => {
                 Err(Status::failed_precondition(
-                    "the sender's data directory is not the one that is a member: it lost its data",
+                    "the sender lost its data: its data directory is not the member's",
                 ))
             }
             _ => Ok(replica.clone()),
@@ -180,7 +180,7 @@ impl PeerApi {
         for replica in self.0.replicas.read().values().filter(|_| of_this_cluster) {
             if replica.incarnation_of(asking.node_id).is_some_and(|known| known == asking.incarnation[..]) {
                 // What it returns is said at the gate.
-                let _ = replica.gate().check(asking.active_version, "what the cluster writes");
+                let _ = replica.gate().check(asking.active_version, "the cluster's data");
             }
         }
     }
@@ -247,7 +247,7 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::AdoptResponse>, Status> {
         let request = request.into_inner();
         if request.incarnation.as_ref() != self.0.node.incarnation {
-            return Err(Status::failed_precondition("the adoption is for another data directory"));
+            return Err(Status::failed_precondition("the identity assignment is for another data directory"));
         }
         if let Some(me) = self.0.me.read().as_ref() {
             let same = me.cluster_id == request.cluster_id.as_ref() && me.node_id == request.node_id;
@@ -255,7 +255,10 @@ impl Peer for PeerApi {
             return if same { Ok(Response::new(wire::AdoptResponse {})) } else { Err(refusal()) };
         }
         // Answered before the identity is on disk: the former asks again until a hello shows the identity.
-        self.0.adoptions.try_send(request).map_err(|_| Status::unavailable("an adoption is under way"))?;
+        self.0
+            .adoptions
+            .try_send(request)
+            .map_err(|_| Status::unavailable("identity assignment in progress"))?;
         Ok(Response::new(wire::AdoptResponse {}))
     }
 
@@ -264,11 +267,11 @@ impl Peer for PeerApi {
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
         let me = self.0.me.read().clone();
-        let me = me.ok_or_else(|| Status::unavailable("this node is no member yet, either"))?;
+        let me = me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?;
         let new = new_node(request.into_inner())?;
         let (answer, answered) = oneshot::channel();
         let join = Join { new, answer };
-        self.0.joins.try_send(join).map_err(|_| Status::unavailable("other members are being changed"))?;
+        self.0.joins.try_send(join).map_err(|_| Status::unavailable("membership change in progress"))?;
         let answer = answered.await.map_err(|_| Status::unavailable("this node is stopping"))?;
         let mut response = wire::JoinResponse::default();
         match answer {
@@ -317,7 +320,7 @@ impl Peer for PeerApi {
         let replica = self.replica(first.route.take())?;
         let log = replica.log().clone();
         if buggify("raft/service/refuse_append") {
-            return Err(Status::unavailable("the stream is refused this time"));
+            return Err(Status::unavailable("stream rejected (injected fault)"));
         }
         let gate = replica.gate().clone();
         let (taken, answers) = unanswered::sides(log.queue_bytes_max() / 4);
@@ -339,7 +342,7 @@ impl Peer for PeerApi {
                     pause.pass(bytes).await;
                     match taken.take(bytes).await {
                         true => append_request(request, &gate),
-                        false => Err(Status::cancelled("the leader is not there any more")),
+                        false => Err(Status::cancelled("the leader disconnected")),
                     }
                 }
             })
@@ -348,7 +351,7 @@ impl Peer for PeerApi {
                 if let Err(status) = request.as_ref().map_err(|status| status.clone())
                     && !broken(&status)
                 {
-                    tracing::warn!("a leader's stream ends: {}", status.message());
+                    tracing::warn!("replication stream from the leader ended: {}", status.message());
                 }
             })
             .take_while(|request| futures::future::ready(request.is_ok()))
@@ -385,13 +388,13 @@ impl Peer for PeerApi {
             Err(_) => follows(&replica, &vote, prev, interval / 4).await,
             Ok(answer) => match answer.map_err(fatal)? {
                 AppendEntriesResponse::Conflict if prev.is_none() => {
-                    return Err(Status::internal("a conflict at the start of the log"));
+                    return Err(Status::internal("log conflict before the first entry"));
                 }
                 answer => append_answer(answer.into_stream_result(prev, last)),
             },
         };
         if buggify("raft/service/lose_heartbeat") {
-            return Err(Status::unavailable("the answer to the heartbeat is lost"));
+            return Err(Status::unavailable("heartbeat response dropped (injected fault)"));
         }
         response.report = Some(report_to_wire(&replica.health().report(), replica.wall_ms()));
         // Only who leads is answered; what it says is for this replica if that has another digest there.

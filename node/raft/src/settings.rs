@@ -1,4 +1,4 @@
-//! The settings of a replica: plain data.
+//! Replica configuration.
 
 use std::sync::Arc;
 use std::time::Duration;

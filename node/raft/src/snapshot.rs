@@ -1,6 +1,6 @@
-//! Moving a whole state to a replica whose part of the log is gone: rows in key order, in checked chunks.
-//! Here is how it is sent; `receive.rs` takes it in. After a lost stream the sender asks what has arrived,
-//! and resumes there.
+//! Sends a snapshot to a replica that needs purged log entries: all rows in key order, in checksummed chunks.
+//! `receive.rs` is the receiving side. After an interrupted stream, the sender asks how much has arrived and
+//! resumes from there.
 
 mod receive;
 
@@ -86,7 +86,7 @@ pub async fn send(
     }
     let last = claimed.ok_or_else(|| failed("there is no state to send yet"))?;
     if last.term > vote.leader_id.term {
-        return Err(failed("this node is no longer the leader that the snapshot was asked of"));
+        return Err(failed("leadership changed after the snapshot was requested"));
     }
     let head = wire::SnapshotHead {
         route: Some(route),
@@ -107,7 +107,7 @@ pub async fn send(
             Err(NotSent::Interrupted(why)) if sending.rows_most > 0 && !planted(Bug::SnapshotBeginsAgain) => {
                 let arrived = tokio::time::timeout(RESUME_WITHIN, sending.ask(client)).await;
                 sending.rewind(arrived.map_err(|_| failed(&why))??).await?;
-                tracing::info!(why, "a snapshot was interrupted, and resumes");
+                tracing::info!(why, "resuming an interrupted snapshot transfer");
             }
             done => return done,
         }
@@ -137,7 +137,7 @@ struct Mark {
 
 impl Sending {
     fn chunks(&mut self) -> Result<&mut Chunks, NotSent> {
-        self.chunks.as_mut().ok_or_else(|| failed("the snapshot was released before its answer came"))
+        self.chunks.as_mut().ok_or_else(|| failed("the snapshot was released before the response arrived"))
     }
 
     /// Sends the rest in one stream.
@@ -162,7 +162,7 @@ impl Sending {
             why = fails => return Err(why),
             answer = answer => answer?,
         };
-        answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("an answer without a vote"))
+        answer.into_inner().vote.map(vote_from_wire).ok_or_else(|| failed("the response has no vote"))
     }
 
     /// A channel that is closed shows in the answer.
@@ -176,10 +176,10 @@ impl Sending {
         let _ = send(Part::Head(self.head.clone())).await;
         while let Some(chunk) = self.chunks()?.next().await.map_err(failed)? {
             if buggify("raft/snapshot/give_up") {
-                return Err(failed("the transfer is given up half way"));
+                return Err(failed("the transfer was aborted midway"));
             }
             if buggify("raft/snapshot/interrupt") {
-                return Err(NotSent::Interrupted("the stream is lost half way".into()));
+                return Err(NotSent::Interrupted("the stream was lost midway".into()));
             }
             self.throttle.pass(chunk.bytes.len() as u64).await;
             (digest, rows) = (digest.and(&chunk.bytes), rows + chunk.rows);

@@ -1,8 +1,8 @@
-//! openraft's state machine over [`State`] and the pure machine.
+//! Implements openraft's state machine interface over [`State`] and the pure state machine.
 //!
-//! A snapshot costs a flush and nothing else: its rows are read from the state when they are sent. So what a
-//! follower installs may be newer than what openraft asked for; it is a committed prefix all the same, and
-//! the head of the transfer says which one.
+//! Creating a snapshot costs only a flush, because its rows are read from the state when they are sent. A
+//! follower may therefore install a newer state than openraft requested. It is still a committed prefix of
+//! the log, and the transfer's header identifies it.
 
 use std::io;
 use std::sync::Arc;
@@ -195,8 +195,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, data: SnapshotData) -> io::Result<()> {
         let SnapshotData::Received(received) = data else { return Ok(()) }; // our own state is already here
-        let last =
-            meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("a snapshot without a log id"))?;
+        let last = meta.last_log_id.as_ref().ok_or_else(|| io::Error::other("the snapshot has no log id"))?;
         let membership = members_to_bytes(&meta.last_membership);
         self.gate.stored(received.install(log_id_to_store(last), membership).await)?;
         self.meters.installed_snapshot();

@@ -1,4 +1,4 @@
-//! What a node says of its replicas, when it is asked; and telling it to let others lead.
+//! Peer calls that fetch the status of a node's replicas, drain it of leadership or start its recovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +95,7 @@ pub async fn fetch_status(
     let mut client = peers::client(transport, peer_addr);
     let request = wire::PeerStatusRequest { route: Some(me.route(id, shard)) };
     let answer = tokio::time::timeout(deadline, client.status(request)).await;
-    let answer = answer.map_err(|_| "no answer in time")?.map_err(|s| s.message().to_owned())?;
+    let answer = answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(answer.into_inner().replicas.into_iter().map(ReplicaStatus::from).collect())
 }
 
@@ -114,7 +114,7 @@ pub async fn ask_to_drain(
     let mut client = peers::client(transport, peer_addr);
     let request = wire::PeerDrainRequest { route: Some(me.route(id, 0)), drained };
     let answer = tokio::time::timeout(deadline, client.drain(request)).await;
-    answer.map_err(|_| "no answer in time")?.map_err(|s| s.message().to_owned())?;
+    answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(())
 }
 
@@ -131,6 +131,6 @@ pub async fn ask_to_recover(
     let mut client = peers::client(transport, peer_addr);
     let request = wire::PeerRecoverRequest { route: Some(me.route(id, 0)) };
     let answer = tokio::time::timeout(deadline, client.recover(request)).await;
-    answer.map_err(|_| "no answer in time")?.map_err(|s| s.message().to_owned())?;
+    answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(())
 }

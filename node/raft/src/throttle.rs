@@ -1,4 +1,4 @@
-//! Keeps work in the background to a rate.
+//! Rate-limits background work.
 
 use std::time::Duration;
 

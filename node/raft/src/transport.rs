@@ -1,5 +1,4 @@
-//! How bytes travel between nodes and to clients, as a trait: TCP in production, a simulated network in
-//! tests.
+//! The transport trait for peer and client connections: TCP in production, a simulated network in tests.
 
 mod reserved;
 
@@ -64,7 +63,7 @@ impl Transport for Tcp {
 
 /// Listens on the first of the addresses of `host:port` where it can.
 async fn bind(addr: String) -> io::Result<TcpListener> {
-    let mut failed = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    let mut failed = io::Error::new(io::ErrorKind::InvalidInput, "the host name resolves to no address");
     for addr in lookup_host(addr).await? {
         let socket = if addr.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // A node that comes back finds its port free, as with the standard library.

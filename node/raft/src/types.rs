@@ -1,4 +1,4 @@
-//! openraft's types for Quorate, and their translation to what the log keeps and what the wire carries.
+//! Quorate's openraft type configuration, with conversions to the log and wire formats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -186,7 +186,7 @@ pub fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Unreadable> {
         0 => Kind::Blank,
         1 => Kind::Commands,
         2 => Kind::Membership,
-        _ => return Err(Unreadable("an entry of a kind that this program does not know")),
+        _ => return Err(Unreadable("an entry of a kind unknown to this build")),
     };
     Ok(Entry { log_id: log_id_from_wire(id), payload: payload_from_bytes(kind, entry.payload)? })
 }
@@ -216,7 +216,7 @@ fn membership_from_bytes(bytes: Bytes) -> Result<MembershipRecord, Unreadable> {
         MembershipRecord::decode(bytes).map_err(|_| Unreadable("a membership that cannot be decoded"))?;
     match record.encoded_len() == length {
         true => Ok(record),
-        false => Err(Unreadable("a membership with fields that this program does not know")),
+        false => Err(Unreadable("a membership with fields unknown to this build")),
     }
 }
 
@@ -271,8 +271,7 @@ impl TryFrom<MembershipRecord> for Membership<u64, Peer> {
         let configs = record.configs.into_iter().map(|set| set.ids.into_iter().collect::<BTreeSet<u64>>());
         let members: BTreeMap<u64, Peer> =
             record.members.into_iter().map(|m| Ok((m.id, peer_from_wire(&m)?))).collect::<Result<_, _>>()?;
-        Membership::new(configs.collect(), members)
-            .map_err(|_| Unreadable("a membership that is not consistent"))
+        Membership::new(configs.collect(), members).map_err(|_| Unreadable("an inconsistent membership"))
     }
 }
 
@@ -314,7 +313,7 @@ pub fn versions_to_wire(versions: Versions) -> wire::Versions {
 /// Reads what [`versions_to_wire`] wrote.
 pub fn versions_from_wire(versions: Option<wire::Versions>) -> Result<Versions, Unreadable> {
     let wire::Versions { reads_from, reads_to, writes } =
-        versions.ok_or(Unreadable("a node that does not say which versions it reads"))?;
+        versions.ok_or(Unreadable("a node record without supported versions"))?;
     Ok(Versions { reads_from, reads_to, writes })
 }
 
@@ -325,7 +324,7 @@ pub fn peer_from_wire(member: &wire::Member) -> Result<Peer, Unreadable> {
         name: member.name.clone(),
         peer_addr: member.peer_addr.clone(),
         client_addr: member.client_addr.clone(),
-        incarnation: incarnation.map_err(|_| Unreadable("an incarnation that is not 16 bytes"))?,
+        incarnation: incarnation.map_err(|_| Unreadable("an incarnation id that is not 16 bytes"))?,
         versions: versions_from_wire(member.versions)?,
     })
 }

@@ -1,7 +1,7 @@
-//! What a follower has taken from its leader's stream and not answered yet, bounded in bytes.
+//! Backpressure on a follower: limits the bytes received from the leader and not yet acknowledged.
 //!
-//! openraft reads up to 64 requests ahead of its answers, however long they are. An answer comes when the
-//! entries are on disk, so this bounds what a slow or hanging disk makes a follower hold.
+//! openraft reads up to 64 requests ahead of its responses, regardless of their size. A response is sent once
+//! the entries are on disk, so this limit bounds a follower's memory use when its disk is slow or stalled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Long work on a node's own files. It goes on whether or not anybody waits, and whoever does asks again and
-//! again: so no call is long, and a repeated one is harmless.
+//! Requests long-running maintenance (compaction or scrub) of a node's files. The work continues whether or
+//! not a caller is waiting. Callers poll, so every call is short and idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,9 +74,10 @@ pub async fn ask_for_upkeep(
     };
     let request = wire::UpkeepRequest { route: Some(me.route(member, 0)), id, scrubs, bytes_per_second };
     let mut client = peers::client(transport, peer_addr);
-    let silent = |why: &str| format!("does not answer ({why}); if it has found damage, its log says where");
+    let silent =
+        |why: &str| format!("is unreachable ({why}); if it found corruption, its log has the location");
     let answer = tokio::time::timeout(deadline, client.upkeep(request)).await;
-    let answer = answer.map_err(|_| silent("no answer in time"))?.map_err(|s| silent(s.message()))?;
+    let answer = answer.map_err(|_| silent("request timed out"))?.map_err(|s| silent(s.message()))?;
     let wire::UpkeepResponse { done, bytes, problem } = answer.into_inner();
     if problem.is_empty() { Ok(SoFar { done, bytes }) } else { Err(problem) }
 }

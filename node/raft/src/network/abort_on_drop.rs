@@ -1,10 +1,10 @@
-//! Requests that end with the answers to them.
+//! Aborts a request stream when its response stream is dropped.
 //!
-//! openraft makes the requests of all its streams to a follower out of one state behind a lock, and a stream
-//! that waits for new entries holds the lock. tonic keeps a stream of requests for as long as the follower
-//! takes them, although nobody reads the answers any more. So a stream whose answers had ended could hold the
-//! lock, and the next stream, which had to send the lost entries again, waited for it: until the next entry,
-//! which never came when as many were on their way as may be.
+//! openraft generates the requests of all streams to a follower from one locked state, and a stream that
+//! waits for new entries holds the lock. tonic keeps a request stream alive as long as the follower accepts
+//! it, even if nothing reads the responses. Without the abort, such a stream could hold the lock until the
+//! next entry and block its successor from resending lost entries. With the in-flight limit reached, that
+//! next entry would never come.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! What a leader remembers of its last hello to a follower.
+//! Caches the leader's last hello handshake with a follower.
 //!
-//! A new leader searches the end of each follower's log with a dozen streams of one request, one after the
-//! other. One hello serves them all, as long as they use the connection that it used: the same process
-//! answers there.
+//! A new leader probes for the end of each follower's log with about a dozen consecutive single-request
+//! streams. One handshake covers them all while they use the same connection, since that implies the same
+//! process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,8 @@
-//! Notices of a commit wait for the next entries.
+//! Delays commit notifications so that they can piggyback on the next entries.
 //!
-//! openraft tells each follower at once what is committed, in a request without entries. While messages
-//! come one after the other, the next entries follow within a millisecond and say it, too: a notice of its
-//! own would cost each follower a request and an answer for each entry, before the client has its receipt.
+//! openraft notifies each follower of a commit immediately, in a request without entries. Under steady
+//! traffic the next entries follow within a millisecond and carry the commit index anyway. A separate
+//! notification would cost each follower an extra round trip per entry, before the client gets its receipt.
 
 use std::pin::Pin;
 use std::task::Poll;

@@ -1,4 +1,4 @@
-//! A peer that cannot be served is tried again many times a second. Its problem is logged once.
+//! Deduplicates log messages about a failing peer, which is retried many times a second.
 
 /// The problem that was logged last.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Sending the state to a follower that lacks what the log has no more.
+//! Sends a snapshot to a follower that needs entries already purged from the log.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl Connection {
             Ok(Err(e)) => {
                 let is_refused = matches!(e, NotSent::Refused(_));
                 if is_refused && self.problem.is_news(&e.to_string()) {
-                    tracing::warn!("no snapshot for {} yet: {e}", self.peer.name);
+                    tracing::warn!("cannot send a snapshot to {} yet: {e}", self.peer.name);
                 }
                 if is_refused {
                     drop(transfer);

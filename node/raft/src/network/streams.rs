@@ -1,4 +1,4 @@
-//! What a replication stream carries, and when it ends.
+//! Decides which requests a replication stream may carry, and when it ends.
 
 use std::task::Poll;
 
@@ -31,7 +31,8 @@ pub(super) fn until_reset<S: Stream<Item = StreamItem> + Send + Unpin>(
     let mut asked = Box::pin(asked.fuse());
     futures::stream::poll_fn(move |cx| match asked.poll_unpin(cx) {
         Poll::Ready(()) => {
-            let why = AnyError::error("the log is no longer kept for this follower: its stream is reset");
+            let why =
+                AnyError::error("replication stream reset: the log is no longer retained for this follower");
             Poll::Ready(Some(Err(RPCError::Unreachable(Unreachable::new(&why)))))
         }
         Poll::Pending => answers.poll_next_unpin(cx),

@@ -1,4 +1,4 @@
-//! Requests and answers as the wire has them.
+//! Converts replication requests and responses to and from their wire format.
 
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
@@ -26,7 +26,7 @@ pub(super) fn answer_from_wire(
     answer: wire::AppendResponse,
 ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
     use wire::append_response::Result as Answer;
-    Ok(match answer.result.ok_or_else(|| incomplete("an append answer without a result"))? {
+    Ok(match answer.result.ok_or_else(|| incomplete("the append response has no result"))? {
         Answer::Matched(matched) => Ok(matched.last.map(log_id_from_wire)),
         Answer::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_wire(id))),
         Answer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(vote))),

@@ -1,4 +1,4 @@
-//! The task that compacts and scrubs.
+//! The background task that runs compactions and scrubs.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl Replica {
         self.0.health.set_compacting(false);
         done?;
         let freed_bytes = before.saturating_sub(self.0.state.file_bytes());
-        tracing::info!(freed_bytes, "the state is compacted");
+        tracing::info!(freed_bytes, "state compaction finished");
         Ok(freed_bytes)
     }
 
@@ -96,7 +96,7 @@ impl Replica {
             self.report(upkeep, Ok(SoFar { done: false, bytes: scrub.bytes }));
             throttle.pass(scrub.bytes - before).await;
         }
-        tracing::info!(checked_bytes = scrub.bytes, "the scrub has found no damage");
+        tracing::info!(checked_bytes = scrub.bytes, "scrub finished: no corruption found");
         Ok(scrub.bytes)
     }
 }

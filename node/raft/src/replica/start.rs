@@ -1,4 +1,4 @@
-//! Starting a replica, with the tasks that work on it.
+//! Starts a replica and its background tasks.
 
 use std::sync::{Arc, OnceLock};
 

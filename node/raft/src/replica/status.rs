@@ -1,4 +1,4 @@
-//! What a replica says of itself and of the members.
+//! Reports the status of a replica and of the shard's members.
 
 use std::collections::BTreeSet;
 
@@ -143,8 +143,9 @@ impl Replica {
         self.0.refusal.send_if_modified(|before| {
             let (was, is) = (before.is_some(), why.is_some());
             if was != is {
-                let why = why.as_ref().map_or_else(|| "there is room again".into(), ToString::to_string);
-                tracing::warn!(refused = is, "new bytes: {why}");
+                let why =
+                    why.as_ref().map_or_else(|| "disk space is available again".into(), ToString::to_string);
+                tracing::warn!(refused = is, "write admission changed: {why}");
             }
             std::mem::replace(before, why.clone()) != why
         });

@@ -1,4 +1,4 @@
-//! The wire of the peer API and openraft's types, one into the other.
+//! Converts between the peer API's wire types and openraft's types.
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
 use quorate_proto::peer::v1 as wire;
@@ -12,7 +12,7 @@ use crate::types::{
 };
 
 pub(super) fn incomplete(what: &str) -> Status {
-    Status::invalid_argument(format!("a request without its {what}"))
+    Status::invalid_argument(format!("the request has no {what}"))
 }
 
 pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
@@ -21,7 +21,8 @@ pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
         name: request.name,
         peer_addr: request.peer_addr,
         client_addr: request.client_addr,
-        incarnation: incarnation.map_err(|_| Status::failed_precondition("an incarnation has 16 bytes"))?,
+        incarnation: incarnation
+            .map_err(|_| Status::failed_precondition("the incarnation id must be 16 bytes"))?,
         versions: versions_from_wire(request.versions)
             .map_err(|why| Status::failed_precondition(why.to_string()))?,
     })

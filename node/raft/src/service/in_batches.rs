@@ -1,8 +1,8 @@
-//! A follower applies short entries in batches.
+//! Makes a follower apply small entries in batches.
 //!
-//! Nobody waits for a follower to apply. When entries come one by one, each would wake the task that applies,
-//! and find the processor's caches cold. So Raft hears of a commit only once in several entries. When the
-//! entries pause, the leader's notice (`network/notices.rs`) ends the batch.
+//! No client waits for a follower to apply. Applying entries one by one would wake the apply task each time
+//! with cold CPU caches, so the commit index is passed to Raft only every few entries. When traffic pauses,
+//! the leader's commit notification (`network/notices.rs`) ends the batch.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;

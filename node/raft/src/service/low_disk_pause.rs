@@ -1,9 +1,9 @@
-//! A follower that is nearly full lets its leader hear of that before it stores much more.
+//! Pauses replication on a nearly full follower until its leader can learn of the shortage.
 //!
-//! The leader stops sending when a report arrives, with the next heartbeat. Until then a fast stream may take
-//! all the room that is left, and a new leader knows of no report at all. A follower without any room cannot
-//! take the snapshot that would let it go on. So it waits once. If its stream is still open after that, the
-//! leader knows and needs it.
+//! The leader stops sending when the disk report arrives with the next heartbeat. Until then a fast stream
+//! could use up the remaining space, and a new leader has no report at all. A completely full follower cannot
+//! receive the snapshot that it needs to catch up, so it pauses once. If the stream is still open afterwards,
+//! the leader has the report and needs this follower.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

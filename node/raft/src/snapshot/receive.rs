@@ -1,4 +1,4 @@
-//! Taking in a whole state, which the leader sends.
+//! Receives a snapshot from the leader.
 
 use openraft::SnapshotMeta;
 use openraft::storage::Snapshot;
@@ -28,7 +28,7 @@ pub async fn receive(
     let vote = head.vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
     let last = head.last.map(log_id_from_wire).ok_or_else(|| missing("log id"))?;
     if last.leader_id > vote.leader_id {
-        return Err(Status::failed_precondition("the snapshot is newer than the vote it is sent under"));
+        return Err(Status::failed_precondition("the snapshot is newer than the sender's vote"));
     }
     let last_membership =
         members_from_bytes(&head.membership).map_err(|e| Status::invalid_argument(e.to_string()))?;
@@ -38,7 +38,7 @@ pub async fn receive(
     }
     // What waits for room would wait in front of it.
     if replica.state().room().waiting {
-        return Err(Status::resource_exhausted("the state of the receiver waits for room"));
+        return Err(Status::resource_exhausted("the receiver's state store is waiting for disk space"));
     }
     let progress = Progress::new(replica.settings().snapshot_stall);
     let rows = rows(replica, &head, parts, &progress);
@@ -78,18 +78,18 @@ async fn rows(
                 let (installer, digest) = arriving.end(&ticket).await.map_err(not_taken)?;
                 return match digest.to_wire() == end.digest {
                     true => installer.end(end.rows).await.map_err(|e| not_taken(NotTaken::Store(e))),
-                    false => Err(Status::data_loss("the snapshot was damaged on its way")),
+                    false => Err(Status::data_loss("the snapshot was corrupted in transit")),
                 };
             }
-            Some(Part::Head(_)) => return Err(Status::invalid_argument("a second head")),
-            None => return Err(Status::cancelled("the snapshot ended before its end")),
+            Some(Part::Head(_)) => return Err(Status::invalid_argument("duplicate snapshot header")),
+            None => return Err(Status::cancelled("the snapshot stream ended early")),
         }
     }
 }
 
 fn not_taken(e: NotTaken) -> Status {
     let NotTaken::Store(e) = e else {
-        return Status::aborted("another stream has taken the place of this one");
+        return Status::aborted("this stream was superseded by another");
     };
     let what = e.to_string();
     match e {
@@ -120,7 +120,7 @@ fn holds(log: &ShardLog, vote: &Vote, last: &LogId) -> Result<bool, Error> {
 }
 
 fn missing(what: &str) -> Status {
-    Status::invalid_argument(format!("a snapshot head without its {what}"))
+    Status::invalid_argument(format!("the snapshot header has no {what}"))
 }
 
 #[cfg(test)]

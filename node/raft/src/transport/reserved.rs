@@ -1,4 +1,4 @@
-//! Ports that the system chooses, for nodes that start together.
+//! Reserves OS-assigned ports for nodes that start together.
 
 use std::collections::BTreeMap;
 use std::io;
