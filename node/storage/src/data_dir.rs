@@ -1,4 +1,4 @@
-//! The data directory: one process at a time, one node for ever.
+//! The data directory. It is locked by one process at a time and belongs permanently to one node.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, TryLockError};
@@ -81,7 +81,7 @@ impl DataDir {
     /// As [`open`](DataDir::open); [`Error::Identity`] if it is no data directory.
     pub fn open_to_read(path: &Path) -> Result<DataDir, Error> {
         if !names(path)?.iter().any(|name| name.starts_with(IDENTITY)) {
-            let what = "there is none, so this is no data directory of a node".into();
+            let what = "not found, so this is not a node's data directory".into();
             return Err(Error::Identity { path: path.to_owned(), what });
         }
         let (path, lock) = enter(path)?;
@@ -143,7 +143,7 @@ impl DataDir {
         for environment in environments {
             preflight::check(&environment.join(DATA_FILE))?;
         }
-        let number = number_of(&fs::metadata(&path).map_err(|e| Error::io("looking at", &path, &e))?);
+        let number = number_of(&fs::metadata(&path).map_err(|e| Error::io("inspecting", &path, &e))?);
         Ok(DataDir(Arc::new(Inner { path, lock, number, identity: Mutex::new(identity) })))
     }
 
@@ -173,7 +173,7 @@ impl DataDir {
             return Err(refuse("the directory already belongs to a node"));
         }
         if identity.name.len() > identity::NAME_BYTES_MAX {
-            return Err(refuse("the name of the node is too long"));
+            return Err(refuse("the node name is too long"));
         }
         let identity = Identity { format_version: identity::FORMAT, ..identity };
         identity::save(&self.0.path, 1, &identity)?;
@@ -197,21 +197,21 @@ impl DataDir {
         for (name, path, wanted) in wanted.into_iter().chain([log]) {
             match fs::metadata(&path) {
                 Ok(meta) if Some(number_of(&meta)) == wanted => {}
-                Ok(_) => return Err(gone(format!("{name} is another one now"))),
-                Err(e) if e.kind() == ErrorKind::NotFound => return Err(gone(format!("{name} is gone"))),
-                Err(e) => return Err(gone(format!("{name} cannot be looked at: {e}"))),
+                Ok(_) => return Err(gone(format!("{name} was replaced"))),
+                Err(e) if e.kind() == ErrorKind::NotFound => return Err(gone(format!("{name} is missing"))),
+                Err(e) => return Err(gone(format!("{name} is inaccessible: {e}"))),
             }
         }
         match self.identity().is_none() || identity::is_there(path) {
             true => Ok(()),
-            false => Err(gone("its identity is gone".into())),
+            false => Err(gone("its identity files are missing".into())),
         }
     }
 
     /// Which file says whose the log is.
     pub(crate) fn log_number(&self) -> Result<Number, Error> {
         let path = self.log_path().join(OWNER_FILE);
-        fs::metadata(&path).map(|meta| number_of(&meta)).map_err(|e| Error::io("looking at", &path, &e))
+        fs::metadata(&path).map(|meta| number_of(&meta)).map_err(|e| Error::io("inspecting", &path, &e))
     }
 
     pub(crate) fn log_path(&self) -> PathBuf {
@@ -250,7 +250,7 @@ impl DataDir {
     pub(crate) fn owner(&self) -> Result<Identity, Error> {
         self.identity().ok_or_else(|| Error::Identity {
             path: self.0.path.clone(),
-            what: "the directory belongs to no node yet: create it first".into(),
+            what: "the directory does not belong to a node yet: initialize it first".into(),
         })
     }
 
@@ -282,7 +282,7 @@ impl DataDir {
         if let Err(e) =
             written.map_err(|e| Error::io("writing", &path, &e)).and_then(|()| sync_dir(&self.0.path))
         {
-            tracing::error!("the damage could not be noted: {e}");
+            tracing::error!("failed to write the corruption marker: {e}");
         }
     }
 
@@ -343,7 +343,7 @@ impl DataDir {
 
 /// Takes the lock of a directory. Returns its full path, too.
 fn enter(path: &Path) -> Result<(PathBuf, File), Error> {
-    let path = path.canonicalize().map_err(|e| Error::io("looking at", path, &e))?;
+    let path = path.canonicalize().map_err(|e| Error::io("inspecting", path, &e))?;
     let lock = take_lock(&path)?;
     finish_discard(&path)?;
     Ok((path, lock))
@@ -466,6 +466,6 @@ fn check_log(path: &Path, identity: &Identity) -> Result<(), Error> {
         Ok(data) if data.len() == 0 => Err(amnesia("log/owner is empty")),
         Ok(_) => Ok(()),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Err(amnesia("log/owner is missing")),
-        Err(e) => Err(Error::io("looking at", &path.join(LOG), &e)),
+        Err(e) => Err(Error::io("inspecting", &path.join(LOG), &e)),
     }
 }

@@ -1,5 +1,4 @@
-//! Where blocking disk work runs, and what the disk has left. A simulation runs the work inline, under
-//! virtual time.
+//! Runs blocking disk I/O and reports free disk space. In simulation the I/O runs inline, in virtual time.
 
 use std::path::Path;
 use std::thread;
@@ -24,7 +23,7 @@ pub trait DiskRunner: Send + Sync + 'static {
         match ask(path) {
             Ok(volume) => volume,
             Err(error) => {
-                tracing::warn!(%error, path = %path.display(), "the file system does not say how full it is");
+                tracing::warn!(%error, path = %path.display(), "cannot determine free disk space");
                 Volume::default()
             }
         }
@@ -90,7 +89,7 @@ impl Running {
             }
             Kind::Task(task) => {
                 if let Err(error) = task.await {
-                    tracing::error!(%error, "a disk actor did not end by itself");
+                    tracing::error!(%error, "a disk actor did not shut down cleanly");
                 }
             }
             Kind::None => {}
@@ -112,7 +111,7 @@ impl DiskRunner for Threads {
         match thread::Builder::new().name(name.to_owned()).spawn(work) {
             Ok(thread) => Running(Kind::Thread { ended, thread }),
             Err(error) => {
-                tracing::error!(%error, name, "no thread for a disk actor");
+                tracing::error!(%error, name, "failed to start a thread for a disk actor");
                 Running(Kind::None)
             }
         }

@@ -1,4 +1,4 @@
-//! The one error of this crate. A message says what happened and what to do.
+//! The crate's error type. Each message states the problem and the remedy.
 
 use std::path::{Path, PathBuf};
 
@@ -8,15 +8,19 @@ use quorate_machine::store::StoreError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Another process holds the data directory.
-    #[error("{} is in use by another process: stop it, or give this node a directory of its own", .path.display())]
+    #[error(
+        "{} is in use by another process: stop it, or choose another directory with --data-dir (a second \
+         `quorate dev` also needs its own --port-base)",
+        .path.display()
+    )]
     InUse {
         /// The data directory.
         path: PathBuf,
     },
     /// The directory was used, and what it had promised to remember is gone.
     #[error(
-        "{} belongs to node {node} but lost its log ({what}): the node may have voted and acknowledged what it no \
-         longer knows, so it must not vote. Set the directory aside and let the node come back as a new member",
+        "{} belongs to node {node} but lost its log ({what}): the node may have lost votes and acknowledged \
+         entries, so it must not vote. Move the directory aside and let the node rejoin as a new member",
         .path.display()
     )]
     Amnesia {
@@ -29,8 +33,8 @@ pub enum Error {
     },
     /// There is a log or a state, but nothing that says whose.
     #[error(
-        "{} holds data but no identity: put identity.a or identity.b back from a copy, or set the directory aside and \
-         let the node come back as a new member",
+        "{} holds data but no identity: restore identity.a or identity.b from a copy, or move the directory \
+         aside and let the node rejoin as a new member",
         .path.display()
     )]
     IdentityMissing {
@@ -38,7 +42,7 @@ pub enum Error {
         path: PathBuf,
     },
     /// The identity was asked for in a directory that has none, or given to one that has one.
-    #[error("the identity of {}: {what}", .path.display())]
+    #[error("node identity in {}: {what}", .path.display())]
     Identity {
         /// The data directory.
         path: PathBuf,
@@ -47,8 +51,8 @@ pub enum Error {
     },
     /// An environment of another cluster or node lies in this directory.
     #[error(
-        "{} was written by {found}, but this directory belongs to {expected}: put the right files back, or set the \
-         directory aside and let the node come back as a new member",
+        "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
+         move the directory aside and let the node rejoin as a new member",
         .path.display()
     )]
     Foreign {
@@ -60,9 +64,7 @@ pub enum Error {
         expected: String,
     },
     /// Written by a newer program.
-    #[error(
-        "{what} has format {found} and this program reads up to {supported}: run the newer program again"
-    )]
+    #[error("{what} has format {found}, but this build supports up to {supported}: use a newer build")]
     NewerFormat {
         /// What was read.
         what: String,
@@ -73,8 +75,8 @@ pub enum Error {
     },
     /// Bytes on disk are not what was written.
     #[error(
-        "{place} is damaged: {what}. Nothing was changed. The node must not go on with it: set the directory aside and \
-         let the node come back as a new member"
+        "{place} is corrupt: {what}. Nothing was changed. The node cannot run with this data: move the \
+         directory aside and let the node rejoin as a new member"
     )]
     Corrupt {
         /// The file, or the shard and index.
@@ -85,8 +87,8 @@ pub enum Error {
     /// The directory is not there any more, or cannot be written to: what would be acknowledged now would be
     /// lost.
     #[error(
-        "{} is not what was opened: {what}. The node ends, since nothing that it writes would be kept. Put the directory back \
-         and start it again; or start it with an empty one, and it comes back as a new member",
+        "{} changed while in use: {what}. The node is stopping because its writes would be lost. Restore \
+         the directory and restart the node, or start it with an empty directory to rejoin as a new member",
         .path.display()
     )]
     Gone {
@@ -96,7 +98,7 @@ pub enum Error {
         what: String,
     },
     /// A chunk of a snapshot is not what was sent.
-    #[error("a chunk of the snapshot of shard {shard} is damaged ({what}): ask for the snapshot again")]
+    #[error("a snapshot chunk of shard {shard} is corrupt ({what}): request the snapshot again")]
     BadChunk {
         /// The shard.
         shard: u32,
@@ -105,8 +107,8 @@ pub enum Error {
     },
     /// A snapshot was announced that there is no room for. Nothing was changed.
     #[error(
-        "the snapshot of shard {shard} takes about {needed_bytes} bytes and {} has room for {free_bytes}: make room; \
-         the leader sends it again by itself",
+        "the snapshot of shard {shard} needs about {needed_bytes} bytes, but {} has {free_bytes} available: \
+         free up disk space; the leader retries automatically",
         .path.display()
     )]
     NoSpaceForSnapshot {
@@ -126,7 +128,7 @@ pub enum Error {
         why: String,
     },
     /// A backup is not what was written.
-    #[error("the backup cannot be used: {what}")]
+    #[error("invalid backup: {what}")]
     BadBackup {
         /// What does not fit.
         what: String,
@@ -138,19 +140,21 @@ pub enum Error {
         path: PathBuf,
     },
     /// Another snapshot began to arrive, or the state is closing.
-    #[error("shard {shard}: another snapshot has taken the place of this one")]
+    #[error("shard {shard}: this snapshot was superseded by another")]
     SnapshotReplaced {
         /// The shard.
         shard: u32,
     },
     /// A snapshot cannot begin, since another one has arrived and is not installed yet.
-    #[error("shard {shard}: another snapshot waits to be installed")]
+    #[error("shard {shard}: another snapshot is waiting to be installed")]
     SnapshotWaits {
         /// The shard.
         shard: u32,
     },
     /// A read of records that were purged.
-    #[error("shard {shard} no longer has index {index}, it was purged up to {purged}: a snapshot is needed")]
+    #[error(
+        "shard {shard}: index {index} is no longer in the log (purged up to {purged}): a snapshot is needed"
+    )]
     Purged {
         /// The shard.
         shard: u32,

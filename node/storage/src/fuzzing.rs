@@ -1,4 +1,5 @@
-//! For `tests/fuzz`: what reads the bytes of a disk, behind the checksums that would keep nonsense away.
+//! Entry points for `tests/fuzz`: the on-disk decoders, bypassing the checksums that would reject random
+//! input.
 
 use twox_hash::XxHash3_64;
 

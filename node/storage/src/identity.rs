@@ -1,6 +1,7 @@
-//! Who a data directory belongs to, outside LMDB, so that a lost environment is noticed.
+//! The identity of the node that owns a data directory. It is stored outside LMDB so that a lost environment
+//! is detected.
 //!
-//! Each of the two copies, numbers little-endian:
+//! Layout of each of the two copies, little-endian:
 //!
 //! ```text
 //!  0 magic "QIDN" | 4 format u16 | 6 flags u8 (bit 0: voted) | 7 zero | 8 sequence u64
@@ -118,13 +119,13 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     else {
         return Err(Error::corrupt(
             dir.join(COPIES[0]).display().to_string(),
-            "both copies of the identity are bad",
+            "both copies of the identity are invalid",
         ));
     };
     let good = Some((sequence, identity.clone()));
     for (copy, found) in COPIES.iter().zip(&copies) {
         if *found != good {
-            tracing::warn!(copy, "a copy of the identity was bad or old and is written again from the other");
+            tracing::warn!(copy, "repairing a corrupt or outdated identity file from the other copy");
             write(&dir.join(copy), &identity.encode(sequence))?;
         }
     }

@@ -1,33 +1,32 @@
-//! What a node keeps on disk, and how it gets there.
+//! A node's persistent storage: the Raft log, the state and the node's identity.
 //!
 //! ```text
 //! <data directory>/
-//!   LOCK             held by the one process that uses the directory
-//!   identity.a, .b   two copies of who this directory belongs to (identity)
-//!   log/             segments: the logs of all shards (log)
-//!   state-<shard>/   one LMDB environment per shard: the machine's rows (state);
-//!                    .1, .2, … after each snapshot that was installed,
-//!                    and then .new, beside it while one arrives
-//!   pod              the pod in which the node was a member last, if it runs in one
-//!   restoring        there until a backup has become this directory
-//!   aside-<n>/       what an earlier, damaged incarnation left behind; never read
+//!   LOCK             held by the process that uses the directory
+//!   identity.a, .b   two copies of the node's identity (identity)
+//!   log/             segment files with the logs of all shards (log)
+//!   state-<shard>/   one LMDB environment per shard: the state machine's rows (state);
+//!                    suffixed .1, .2, … after each installed snapshot,
+//!                    with a .new sibling while a snapshot is being received
+//!   pod              the pod in which the node was last a member, if it runs in one
+//!   restoring        marker that exists until a restore completes
+//!   aside-<n>/       files set aside from an earlier, corrupt incarnation; never read
 //! ```
 //!
-//! What each part owes to the design:
+//! Guarantees by module:
 //!
-//! * [`log`]: nothing is reported as written before it is synced, and every record proves on every read that
-//!   it is the one that was written. One writer serves all shards, so a commit is shared by whatever had
-//!   arrived.
-//! * [`state`]: apply never waits for the disk, and the state on disk is never ahead of the log on disk.
-//! * [`backup`]: the state after one entry as a stream of bytes, in which no change goes unnoticed.
-//! * [`data_dir`] and [`identity`]: a directory that lost what it had promised is told apart from a new one.
-//! * [`watch`]: a directory that is gone, and a volume that is nearly full, are noticed while nothing is
-//!   written.
-//! * [`disk`]: the one place where blocking work meets the runtime; a simulation replaces it.
-//! * [`space`]: how much room there is, so that a publish is refused before the disk refuses it.
+//! * [`log`]: a write is reported only after it is synced, and every read verifies the record's checksum and
+//!   position. One writer serves all shards and uses group commit.
+//! * [`state`]: applying an entry never waits for the disk, and the on-disk state is never ahead of the
+//!   on-disk log.
+//! * [`backup`]: the state as of one entry, as a byte stream in which any corruption is detected.
+//! * [`data_dir`] and [`identity`]: a directory that lost acknowledged data is distinguished from a new one.
+//! * [`watch`]: a missing directory or a nearly full volume is detected even while idle.
+//! * [`disk`]: all blocking I/O goes through this module, which the simulator replaces.
+//! * [`space`]: free space is tracked, so that a publish is rejected before the disk is full.
 //!
-//! An error from a write or a sync is never tried again: the store is poisoned, nobody is answered, the
-//! process ends. Only a full map and a full disk are waited for, because they lose nothing.
+//! A failed write or sync is never retried: the store is poisoned, nothing more is acknowledged, and the
+//! process exits. Only a full LMDB map and a full disk are retried, because they lose no data.
 #![warn(missing_docs)]
 
 pub mod backup;
@@ -70,8 +69,8 @@ pub const GONE_EXIT_CODE: i32 = 5;
 /// code says it.
 pub fn abort_process() -> OnFatal {
     Arc::new(|error| {
-        tracing::error!(%error, "the store failed; the process ends now");
-        eprintln!("quorate: the store failed, the process ends now: {error}");
+        tracing::error!(%error, "storage failed; exiting");
+        eprintln!("quorate: storage failed, exiting: {error}");
         match error {
             Error::Gone { .. } => std::process::exit(GONE_EXIT_CODE),
             _ => std::process::abort(),

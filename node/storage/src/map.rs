@@ -1,5 +1,5 @@
-//! One LMDB environment: opened only after it was looked at, read through a gate that lets it grow, written
-//! with a quota of our own.
+//! One LMDB environment. It is validated before opening, reads pass through a gate that allows resizing, and
+//! writes are limited by Quorate's own quota.
 
 mod view;
 
@@ -239,10 +239,8 @@ impl Map {
         match failure {
             Failure::Fatal(error) => Err(error),
             Failure::Full if self.can_grow() => self.grow(runner, alone).await,
-            Failure::Full => {
-                self.wait_for_space(runner, "--map-bytes-max is reached, waiting for room").await
-            }
-            Failure::DiskFull => self.wait_for_space(runner, "the disk is full, waiting for room").await,
+            Failure::Full => self.wait_for_space(runner, "--map-bytes-max reached; waiting for space").await,
+            Failure::DiskFull => self.wait_for_space(runner, "the disk is full; waiting for space").await,
         }
     }
 
@@ -287,7 +285,7 @@ impl Map {
         self.long.store(0, Ordering::Release);
         result.map_err(|e| Error::lmdb("growing the map of", &self.path, &e))?;
         self.limit.store(limit, Ordering::Relaxed);
-        tracing::info!(path = %self.path.display(), limit, "the map grew");
+        tracing::info!(path = %self.path.display(), limit, "resized the LMDB map");
         Ok(())
     }
 
@@ -359,7 +357,7 @@ impl Map {
                     Err(Failure::DiskFull)
                 }
             }
-            Err(error) => Err(Failure::Fatal(Error::io("making room in", &self.path, &error))),
+            Err(error) => Err(Failure::Fatal(Error::io("allocating space in", &self.path, &error))),
         }
     }
 

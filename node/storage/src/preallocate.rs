@@ -1,6 +1,5 @@
-//! The file of an environment beyond its used pages: really taken from the volume before LMDB writes there,
-//! so that a full volume is met when the file is made longer, which changes nothing, and not in the middle of
-//! a write.
+//! Preallocates an LMDB file beyond its used pages. A full volume is then detected while extending the file,
+//! where failure is harmless, and not in the middle of a write.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

@@ -1,6 +1,5 @@
-//! Looks at an LMDB file before LMDB does. LMDB has no checksums: it maps a shortened file and dies of
-//! SIGBUS, takes an empty one for a new one, and steps back one transaction in silence when a meta page is
-//! bad.
+//! Validates an LMDB file before LMDB opens it. LMDB has no checksums: it crashes with SIGBUS on a truncated
+//! file, treats an empty file as new, and silently rolls back one transaction if a meta page is corrupt.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -24,7 +23,7 @@ struct Meta {
 /// be one that was committed to at least once and is whole.
 pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     let file = File::open(path).map_err(|e| Error::io("opening", path, &e))?;
-    let length = file.metadata().map_err(|e| Error::io("looking at", path, &e))?.len();
+    let length = file.metadata().map_err(|e| Error::io("inspecting", path, &e))?.len();
     let bad = |what: String| Error::corrupt(path.display().to_string(), what);
     let first = read_meta(&file, path, 0)?;
     if !first.page_bytes.is_power_of_two() || !(512..=65536).contains(&first.page_bytes) {

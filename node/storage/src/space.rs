@@ -1,4 +1,4 @@
-//! How much room there is: on the volume, in the file, within the quota.
+//! Free space accounting for the volume, the file and the quota.
 
 use std::fmt;
 
@@ -98,11 +98,11 @@ impl FreeSpace {
 impl fmt::Display for FreeSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let place = match self.bound {
-            Bound::Volume => "on the disk",
-            Bound::Quota => "below --map-bytes-max",
+            Bound::Volume => "on disk",
+            Bound::Quota => "under --map-bytes-max",
         };
-        write!(f, "{} free of a reserve of {} {place}", Size(self.free_bytes), Size(self.reserve_bytes))?;
-        if self.waiting { f.write_str(", and a write waits for room") } else { Ok(()) }
+        write!(f, "{} free (reserve: {}) {place}", Size(self.free_bytes), Size(self.reserve_bytes))?;
+        if self.waiting { f.write_str(", and a write is waiting for space") } else { Ok(()) }
     }
 }
 
@@ -154,9 +154,9 @@ mod tests {
     #[test]
     fn figures_are_told_as_people_read_them() {
         let told = room(12 << 20, 64 << 20).to_string();
-        assert_eq!(told, "12 MiB free of a reserve of 64 MiB on the disk");
+        assert_eq!(told, "12 MiB free (reserve: 64 MiB) on disk");
         let quota = FreeSpace { bound: Bound::Quota, waiting: true, ..room(1500, 16 << 30) };
-        let told = "1 KiB free of a reserve of 16 GiB below --map-bytes-max, and a write waits for room";
+        let told = "1 KiB free (reserve: 16 GiB) under --map-bytes-max, and a write is waiting for space";
         assert_eq!(quota.to_string(), told);
     }
 }

@@ -1,4 +1,4 @@
-//! What finds no room waits until there is some.
+//! Retries a write that ran out of space until space is available.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ impl SpaceRetry {
     /// Something was written.
     pub fn relieved(&self, path: &Path) {
         if self.waiting.swap(false, Ordering::Relaxed) {
-            tracing::info!(path = %path.display(), "there is room again");
+            tracing::info!(path = %path.display(), "disk space is available again");
         }
     }
 

@@ -1,4 +1,4 @@
-//! A directory that lost something is told apart from a new one.
+//! Tests that a data directory that lost data is distinguished from a new one.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Looks after the data directory while nothing is written to it: whether it is still there, and how full its
-//! volumes are.
+//! Monitors the data directory, even while idle: checks that it still exists and how full its volumes are.
 
 use std::sync::Arc;
 
@@ -80,7 +79,7 @@ impl Watched {
         let volumes: [Volume; 2] = [self.log.look(), self.state.look()];
         match volumes.iter().any(|volume| volume.is_read_only) {
             true => {
-                let what = "its file system is read-only now".into();
+                let what = "its file system became read-only".into();
                 Err(Error::Gone { path: self.dir.path().to_owned(), what })
             }
             false => Ok(()),

@@ -1,4 +1,4 @@
-//! The frames of a backup.
+//! The framing of a backup stream.
 
 /// The first bytes.
 pub(super) const MAGIC: &[u8] = b"quorate backup\n";

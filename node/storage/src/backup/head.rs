@@ -1,4 +1,4 @@
-//! The first frame of a backup. Little-endian:
+//! The header frame of a backup. Little-endian:
 //!
 //! ```text
 //!  0 format u16 | 2 cluster id | 18 shard u32 | 22 term | 30 node | 38 index | 46 time u64 | 54 version u32
@@ -53,7 +53,7 @@ impl Head {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Head, Error> {
-        let damaged = || Error::bad_backup("its head is damaged");
+        let damaged = || Error::bad_backup("its header is corrupt");
         let (mut rest, sum) = bytes.split_last_chunk::<8>().ok_or_else(damaged)?;
         if rest.len() < FIXED || XxHash3_64::oneshot(rest).to_le_bytes() != *sum {
             return Err(damaged());

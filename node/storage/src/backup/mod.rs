@@ -1,15 +1,16 @@
-//! A backup: the rows of a shard after one entry, as a stream of bytes. Numbers are little-endian.
+//! The backup format: a shard's rows as of one log entry, as a byte stream. Numbers are little-endian.
 //!
 //! ```text
 //! "quorate backup\n" | head | chunk … | end
-//! each of them:  kind u8 | length u32 | that many bytes
-//! head (1)       what it is a backup of: see `head.rs`
-//! chunk (2)      rows in key order, as a snapshot has them
+//! each frame:    kind u8 | length u32 | payload
+//! head (1)       backup metadata: see `head.rs`
+//! chunk (2)      rows in key order, in snapshot format
 //! end (3)        xxh3-128 of all bytes before this frame
 //! ```
 //!
-//! Two sums guard it. The one at the end covers the bytes. The digest in the head covers the rows: the
-//! machine kept it up entry by entry, so it also notices a row that the disk lost before the backup was made.
+//! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers the rows;
+//! the state machine maintains it entry by entry, so it also detects rows that the disk lost before the
+//! backup.
 
 mod frame;
 mod head;

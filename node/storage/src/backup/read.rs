@@ -1,4 +1,4 @@
-//! Reading a backup that arrives in pieces of any length, and checking all of it.
+//! Parses and verifies a backup that arrives in pieces of any length.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_machine::digest::Recount;
@@ -53,7 +53,7 @@ impl Reader {
                     self.ended = true
                 }
                 (frame::END, Some(_)) => {
-                    return Err(Error::bad_backup("the checksum at its end does not fit"));
+                    return Err(Error::bad_backup("its final checksum does not match"));
                 }
                 _ => return Err(self.damaged()),
             }
@@ -74,11 +74,11 @@ impl Reader {
     pub fn finish(self) -> Result<Summary, Error> {
         let bytes = self.offset + self.pending.len() as u64;
         let Some(head) = self.head.filter(|_| self.ended) else {
-            return Err(Error::bad_backup(format!("it is cut short after {bytes} bytes")));
+            return Err(Error::bad_backup(format!("it is truncated after {bytes} bytes")));
         };
         if head.digest != self.recount.digest() {
             return Err(Error::bad_backup(
-                "its rows do not fit their digest: the node that made it is damaged",
+                "its rows do not match their digest: the source node's state is corrupt",
             ));
         }
         Ok(Summary { head, rows: self.rows, bytes })
@@ -88,7 +88,7 @@ impl Reader {
     fn frame(&mut self) -> Result<Option<Bytes>, Error> {
         if self.offset == 0 {
             if self.pending.iter().zip(MAGIC).any(|(found, wanted)| found != wanted) {
-                return Err(Error::bad_backup("it does not begin like a backup of Quorate"));
+                return Err(Error::bad_backup("it is not a Quorate backup"));
             }
             if self.pending.len() < MAGIC.len() {
                 return Ok(None);
@@ -97,7 +97,7 @@ impl Reader {
             self.pass(MAGIC);
         }
         if self.ended && !self.pending.is_empty() {
-            return Err(Error::bad_backup("it goes on after its end"));
+            return Err(Error::bad_backup("it has trailing data"));
         }
         let Some(mut length) = self.pending.get(1..HEADER_BYTES) else { return Ok(None) };
         let length = HEADER_BYTES + length.get_u32_le() as usize;
@@ -122,6 +122,6 @@ impl Reader {
     }
 
     fn damaged(&self) -> Error {
-        Error::bad_backup(format!("the part at byte {} is damaged", self.offset))
+        Error::bad_backup(format!("the frame at byte {} is corrupt", self.offset))
     }
 }

@@ -1,4 +1,4 @@
-//! Making a backup of a state that is in use.
+//! Creates a backup of a live state.
 
 use bytes::Bytes;
 use quorate_machine::read;

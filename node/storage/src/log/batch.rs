@@ -1,18 +1,18 @@
-//! What is written at once: the records that had arrived, of all shards, and the heads that they change. It
-//! counts as a whole or not at all. All numbers little-endian:
+//! A batch, the unit of atomic writes to the log: the pending records of all shards and the heads that they
+//! change. All numbers are little-endian:
 //!
 //! ```text
 //!  0 magic "QBAT" | 4 version u16 | 6 zero u16
-//!  8 segment u32: its number | 12 heads u32 | 16 records u32 | 20 bytes u32 that follow this header
-//! 24 number u64: one more than that of the batch before
-//! 32 prev u64: the checksum of the batch before
+//!  8 segment number u32 | 12 heads u32 | 16 records u32 | 20 bytes u32 that follow this header
+//! 24 number u64: the previous batch's number plus one
+//! 32 prev u64: the previous batch's checksum
 //! 40 checksum u64, seeded with the directory's incarnation: of bytes 0..40, each head, each record's header
 //! 48 heads | records | zeros up to the next block
 //! ```
 //!
-//! A segment that is used again holds batches of its past. Their segment and their numbers are lower, so none
-//! of them passes for one that follows. A payload cannot pass for a batch, since the seed is nobody's but the
-//! directory's.
+//! A reused segment still contains old batches. Their segment and batch numbers are lower, so they cannot be
+//! mistaken for new ones. A payload cannot be mistaken for a batch either, because the checksum seed is
+//! unique to the directory.
 
 use std::ops::Range;
 

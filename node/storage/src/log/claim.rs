@@ -1,4 +1,4 @@
-//! The directory of the log, and who has it open.
+//! Creates or opens the log directory and claims it through its owner file.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! What a crash tears does not count; anything else that is not whole is damage.
+//! Tests that a torn final write is discarded, and that any other damage is reported as corruption.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

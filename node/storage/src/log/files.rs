@@ -1,8 +1,7 @@
-//! The writer's side of the segments: where the next batch goes, what is ready behind it, and what is used
-//! again.
+//! Segment management for the writer: the next write position, preallocation and segment reuse.
 //!
-//! A log that holds much has long segments. One more than is needed is kept ready, so that a full volume is
-//! met when a segment is made, which changes nothing; what makes room may take that last one.
+//! A larger log uses larger segments. One spare segment is kept ready, so that a full volume is detected
+//! while creating a segment, where failure is harmless. Operations that free space may use that spare.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -203,14 +202,14 @@ impl Files {
             && let Err(Failure::Fatal(error)) = self.make(0)
         {
             // Whoever needs it finds out again.
-            tracing::warn!(%error, "the next segment of the log could not be made");
+            tracing::warn!(%error, "failed to create the next log segment");
         }
         let live = self.live.read();
         if let (Some(last), 1..=SHORT_BYTES) = (live.last(), written)
             && let Some((at, bytes)) = last.unwritten_ahead(live.at())
             && let Err(error) = last.write(at, buffer.zeros(bytes), Cache::Bypass)
         {
-            tracing::warn!(%error, path = %last.path().display(), "no zeros could be written");
+            tracing::warn!(%error, path = %last.path().display(), "failed to zero-fill the log segment");
         }
     }
 
@@ -222,9 +221,9 @@ impl Files {
         let segment = Segment::create(&self.dir, self.named, len).map_err(|error| match error.kind() {
             _ if is_full(&error) => Failure::DiskFull,
             ErrorKind::NotFound => {
-                Failure::Fatal(Error::Gone { path: self.dir.clone(), what: "it is gone".into() })
+                Failure::Fatal(Error::Gone { path: self.dir.clone(), what: "it is missing".into() })
             }
-            _ => Failure::Fatal(Error::io("making a segment in", &self.dir, &error)),
+            _ => Failure::Fatal(Error::io("creating a segment in", &self.dir, &error)),
         })?;
         self.free.push(Arc::new(segment));
         self.room.note_chore();

@@ -1,4 +1,4 @@
-//! How much room the log has, for whoever asks.
+//! Reports the disk space available to the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,8 +89,8 @@ impl LogSpace {
     pub async fn recover(&self, failure: Failure) -> Result<(), Error> {
         let what = match failure {
             Failure::Fatal(error) => return Err(error),
-            Failure::Full => "--map-bytes-max is reached, the log waits for room",
-            Failure::DiskFull => "the disk is full, the log waits for room",
+            Failure::Full => "--map-bytes-max reached; log writes are waiting for space",
+            Failure::DiskFull => "the disk is full; log writes are waiting for space",
         };
         self.retry.wait(&*self.runner, &self.path, what).await
     }

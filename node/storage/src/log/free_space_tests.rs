@@ -1,4 +1,4 @@
-//! A log whose volume runs full, as its runner tells.
+//! Tests of the log on a volume that fills up, as simulated by its runner.
 
 use std::path::Path;
 use std::sync::Arc;

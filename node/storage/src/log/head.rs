@@ -1,5 +1,5 @@
-//! The head of a shard's log: what it holds, whatever its records are. It is written with whatever changed
-//! it, and at the beginning of each segment. Little-endian:
+//! The head of a shard's log: its metadata, such as the vote and the last, purged and committed ids. It is
+//! written with each batch that changes it and at the start of each segment. Little-endian:
 //!
 //! ```text
 //!   0 magic "QHED" | 4 version u16 | 6 flags u16 (last, purged, committed, vote, vote committed)
@@ -86,14 +86,14 @@ impl Head {
         let bad = |what: &str| Error::corrupt(place(), what);
         let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
         if row.len() < 12 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {
-            return Err(bad("the checksum does not fit"));
+            return Err(bad("checksum mismatch"));
         }
         let version = u16::from_le_bytes([row[4], row[5]]);
         if version > VERSION {
             return Err(Error::NewerFormat { what: place(), found: version, supported: VERSION });
         }
         if row.len() + 8 != BYTES || row[8..12] != shard.to_le_bytes() {
-            return Err(bad("it is the head of another shard"));
+            return Err(bad("it belongs to another shard"));
         }
         let flags = u16::from_le_bytes([row[6], row[7]]);
         let word =

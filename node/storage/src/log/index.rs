@@ -1,4 +1,4 @@
-//! Which record is where: a few bytes in memory for each record on disk.
+//! The in-memory index of record locations: a few bytes for each record on disk.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! What the writer is asked to do.
+//! Requests to the log writer.
 
 use std::sync::Arc;
 

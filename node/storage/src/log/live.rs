@@ -1,4 +1,4 @@
-//! The segments that the log has records in.
+//! The set of segments that hold live records.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What a shard's log looks like to its readers: ahead of the disk, with the recent records in memory.
+//! The in-memory view of a shard's log that readers see. It is ahead of the disk and holds the recent
+//! records.
 
 use std::collections::VecDeque;
 

@@ -1,14 +1,14 @@
-//! The logs of all shards of a node, in one row of files with one writer.
+//! The Raft logs of all shards of a node, in one sequence of segment files with a single writer.
 //!
 //! ```text
-//! log/owner        whose log it is
-//! log/segment-<n>  batches of records: batch, segment
+//! log/owner        the node that owns the log
+//! log/segment-<n>  batches of records: see batch, segment
 //! ```
 //!
-//! Appends of all shards that arrive while a batch is on its way to the disk share the next one: a write that
-//! is on disk when it returns, and nothing else. A record is readable when [`ShardLog::append`] returns and
-//! durable when its `done` is called; only [`ShardLog::save_vote`] and [`ShardLog::truncate_after`] wait for
-//! the disk. What is purged is given back by whole segments, which are used again.
+//! Appends from all shards that arrive while a batch is being written share the next batch (group commit),
+//! which costs one synchronous write. A record is readable when [`ShardLog::append`] returns, and durable
+//! when its `done` callback is called. Only [`ShardLog::save_vote`] and [`ShardLog::truncate_after`] wait for
+//! the disk. Purging frees whole segments, which are reused.
 
 mod batch;
 mod claim;
@@ -96,7 +96,7 @@ impl Log {
         let lock = claim::claim(&path, &identity)?;
         let Recovered { live, free, named, chain, shards, torn } = recover::recover(&path, seed(&identity))?;
         if identity.voted && live.last().is_none() {
-            return Err(amnesia("log/ has no batch"));
+            return Err(amnesia("log/ contains no batch"));
         }
         let room = Arc::new(LogSpace::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
@@ -167,9 +167,9 @@ fn seed(identity: &Identity) -> u64 {
 fn report_volume(core: &Core, path: &std::path::Path) {
     let path = path.display();
     if core.room.look().is_in_memory {
-        tracing::warn!(%path, "the log is in memory (tmpfs): this node loses it when its machine stops");
+        tracing::warn!(%path, "the log is on tmpfs and will be lost when the machine stops");
     }
     if core.live.read().last().is_some_and(|last| !last.is_direct()) {
-        tracing::info!(%path, "no direct writes here: the log goes through the page cache");
+        tracing::info!(%path, "direct I/O is unavailable; the log uses the page cache");
     }
 }

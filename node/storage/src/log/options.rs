@@ -1,4 +1,4 @@
-//! How the log behaves.
+//! Log configuration.
 
 use super::SegmentSize;
 use crate::OnFatal;

@@ -1,4 +1,4 @@
-//! Memory that a disk reads and writes directly.
+//! Aligned buffers for direct I/O.
 
 use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut, Range};

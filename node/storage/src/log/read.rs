@@ -1,4 +1,4 @@
-//! Reading records: the recent ones from memory, the rest from disk, each checked.
+//! Reads and verifies log records: recent ones from memory, the rest from disk.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -120,7 +120,7 @@ fn stored_records(
         };
         let found = read().or_else(|error| {
             // It may be the page cache that has it wrong.
-            tracing::warn!(%error, "read again from the disk itself");
+            tracing::warn!(%error, "log read failed; dropping the page cache and retrying");
             segment.forget_cached();
             read()
         });

@@ -1,4 +1,4 @@
-//! A record as it lies on disk, byte by byte. All numbers little-endian.
+//! The on-disk format of a log record. All numbers are little-endian.
 //!
 //! ```text
 //!  0 magic "QREC" | 4 version u16 | 6 kind u8 | 7 zero
@@ -9,8 +9,8 @@
 //! 56 payload
 //! ```
 //!
-//! A disk tells nothing about a flipped bit or a block that landed in the wrong place, so a record says
-//! itself which one it is.
+//! Disks do not report flipped bits or misdirected writes, so each record carries its own identity and
+//! checksum.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

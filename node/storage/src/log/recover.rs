@@ -1,8 +1,8 @@
-//! What the segments say when the log is opened.
+//! Recovers the log from its segments at startup.
 //!
-//! A batch is written only when the one before is on disk. So only the last one may be torn, by a crash in
-//! the middle of its write: it was never acknowledged, and does not count. Anything else that is not whole is
-//! damage, and nothing is cut off to make it fit.
+//! A batch is written only after the previous one is durable, so a crash can tear only the last batch. That
+//! batch was never acknowledged and is discarded. Any other invalid data is corruption, and the log is never
+//! truncated to hide it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -151,7 +151,7 @@ impl Scan {
                 break; // it is what a segment that is used again had there
             }
             if !follows && !self.first {
-                let what = "the last batches of the segment before it are damaged";
+                let what = "the last batches of the previous segment are corrupt";
                 return Err(Error::corrupt(segment.path().display().to_string(), what));
             }
             self.first = false;
@@ -186,7 +186,7 @@ impl Scan {
             self.count(last);
             return Ok(None);
         }
-        tracing::warn!(path = %segment.path().display(), from, "the last batch was torn by a crash: it does not count");
+        tracing::warn!(path = %segment.path().display(), from, "discarding a torn final log batch");
         self.chain = Chain { number: last.number, prev: last.prev, ..self.chain };
         let torn = (Arc::clone(segment), from);
         if from > 0 {
@@ -219,7 +219,8 @@ impl Scan {
         }
         for (segment, end) in last.into_iter().chain(others.into_iter().map(|other| (other, 0))) {
             if let Some(at) = Window::new(segment).later_batch(end, self.chain)? {
-                let what = format!("the batch at byte {end} is damaged, and that at byte {at} is not");
+                let what =
+                    format!("the batch at byte {end} is invalid, but a valid batch follows at byte {at}");
                 return Err(Error::corrupt(segment.path().display().to_string(), what));
             }
         }
@@ -253,17 +254,18 @@ fn check(
     }
     if index.last() != Some(last) || index.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
     {
-        let what = format!("the head says this is the last record, the disk ends at {:?}", index.last());
+        let what =
+            format!("the head lists this as the last record, but the log on disk ends at {:?}", index.last());
         return Err(damaged(shard, last.index, what));
     }
     if index.first().map(|(start, _)| start) != Some(head.start) {
-        return Err(damaged(shard, head.start, "it is the first record, and missing"));
+        return Err(damaged(shard, head.start, "the first record is missing"));
     }
     if head.purged.is_some_and(|purged| head.start != purged.index + 1) {
-        return Err(damaged(shard, head.start, "the head names an impossible first record"));
+        return Err(damaged(shard, head.start, "the head has an invalid first index"));
     }
     if read(head.start)?.1.prev != head.purged_sum {
-        return Err(damaged(shard, head.start, "it does not follow what was purged"));
+        return Err(damaged(shard, head.start, "it does not follow the last purged record"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Segments that are used again and again.
+//! Tests of segment reuse.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,6 @@
-//! A file of the log. It has all of its blocks before it gets its name, and it is never made longer: a batch
-//! that is written to it meets no full volume. Where a block was written before, such a write changes data
-//! and nothing else, which is one write of the disk.
+//! A segment file of the log. It is fully allocated before it gets its final name and never grows, so writing
+//! a batch cannot hit a full volume. Overwriting a previously written block changes no file metadata, and so
+//! costs a single disk write.
 //!
 //! ```text
 //! <data directory>/log/segment-<n>   batches, each from the beginning of a block | the last block:
@@ -62,7 +62,8 @@ impl Segment {
         let failed = |e: io::Error| Error::io("opening", path, &e);
         let file = synced(path, 0).map_err(failed)?;
         let whole = file.metadata().map_err(failed)?.len();
-        let bad = || Error::corrupt(path.display().to_string(), "it is not as long as it was made");
+        let bad =
+            || Error::corrupt(path.display().to_string(), "its length differs from the recorded length");
         let len = whole.checked_sub(BLOCK).filter(|len| len.is_multiple_of(BLOCK)).ok_or_else(bad)?;
         let mut end = [0; 24];
         file.read_exact_at(&mut end, len).map_err(failed)?;
@@ -89,7 +90,7 @@ impl Segment {
         File::create(&new)?;
         Self::fill(&new, len).and_then(|()| fs::rename(&new, &path)).inspect_err(|_| {
             if let Err(error) = fs::remove_file(&new) {
-                tracing::warn!(%error, path = %new.display(), "a segment that was begun stays");
+                tracing::warn!(%error, path = %new.display(), "failed to remove an incomplete segment");
             }
         })?;
         if !planted(Bug::SegmentNameNotSynced) {
@@ -184,7 +185,7 @@ impl Segment {
     pub fn forget_cached(&self) {
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
-            tracing::debug!(%error, path = %self.path.display(), "the page cache keeps what it has");
+            tracing::debug!(%error, path = %self.path.display(), "failed to drop the page cache");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The calls on one shard's log.
+//! The API of one shard's log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -158,11 +158,11 @@ impl ShardLog {
         let mut next = memory.last.map(|id| id.index + 1);
         for record in &records {
             if next.is_some_and(|next| next != record.id.index) {
-                let what = format!("index {} was appended where {next:?} must follow", record.id.index);
+                let what = format!("cannot append index {}: expected {next:?}", record.id.index);
                 return Err(Error::misuse(self.shard.id, what));
             }
             if encoded_bytes(record) > RECORD_BYTES_MAX {
-                return Err(Error::misuse(self.shard.id, "a record of more than 1 GiB was appended"));
+                return Err(Error::misuse(self.shard.id, "cannot append a record larger than 1 GiB"));
             }
             next = Some(record.id.index + 1);
         }
@@ -211,7 +211,7 @@ impl ShardLog {
                 return Ok(());
             }
             if last.map(|id| id.index) < memory.purged.map(|id| id.index) {
-                return Err(Error::misuse(self.shard.id, "a truncation below what was purged"));
+                return Err(Error::misuse(self.shard.id, "cannot truncate below the purged index"));
             }
             if let Some(last) = last {
                 self.expect(memory.id(last.index), last)?;
@@ -312,7 +312,7 @@ impl ShardLog {
         if found == Some(id) {
             return Ok(());
         }
-        Err(Error::misuse(self.shard.id, format!("{id:?} was named where the log has {found:?}")))
+        Err(Error::misuse(self.shard.id, format!("{id:?} does not match {found:?} in the log")))
     }
 
     fn send(&self, job: Job) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! What the writer and the callers share.
+//! State shared between the log writer and its callers.
 
 use std::collections::BTreeMap;
 use std::fs::File;

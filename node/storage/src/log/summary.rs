@@ -1,9 +1,10 @@
-//! What a segment holds, written at its end. So a log is opened without reading all of it. The final summary
-//! is written when the log goes on in the next segment. Interim ones come before it, in the same place.
+//! The segment summary: an index at the end of a segment, which lets the log open without reading every
+//! batch. The final summary is written when the log moves to the next segment. Before that, interim summaries
+//! are written to the same place.
 //!
-//! A summary is a help and never needed. It counts only if the batch that it names as the next one is there;
-//! otherwise the segment's batches are read. It has whole blocks and ends with the segment. All numbers
-//! little-endian:
+//! A summary is only an optimization. It is used only if the batch that it names as the next one exists;
+//! otherwise the segment's batches are read. It occupies whole blocks and ends at the end of the segment. All
+//! numbers are little-endian:
 //!
 //! ```text
 //! zeros | for each shard: its head | first index u64 | count u64 | count records

@@ -1,4 +1,4 @@
-//! A log is opened by the summaries of its full segments, and without them no less.
+//! Tests that the log opens correctly both with and without segment summaries.
 
 use std::collections::BTreeMap;
 use std::fs;

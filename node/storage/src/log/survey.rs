@@ -1,9 +1,9 @@
-//! Which place in the log each segment has. Its first batch says so.
+//! Determines the order of the segments from their first batches.
 //!
-//! The check of a batch takes a read for each of its long records. So the header of a first batch is believed
-//! without that where summaries, which have checksums, say the same: that of the segment before leads to it,
-//! and its own leads to the segment after. Such a batch was whole once. Damage in it is found when a record
-//! is read, as in the batches behind it.
+//! Verifying a batch costs one read per large record. The header of a first batch is therefore trusted
+//! without that check when checksummed summaries confirm it: the previous segment's summary points to it, and
+//! its own points to the next segment. Such a batch was once written completely. Later corruption is detected
+//! when a record is read, as in any other batch.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -69,7 +69,7 @@ pub(crate) fn survey(dir: &Path, seed: u64) -> Result<Survey, Error> {
         }
         let path = used.segment.path().display().to_string();
         if let Some(other) = survey.used.insert(number, used) {
-            let what = format!("{} has the same place in the log", other.segment.path().display());
+            let what = format!("{} has the same position in the log", other.segment.path().display());
             return Err(Error::corrupt(path, what));
         }
     }

@@ -1,4 +1,4 @@
-//! What a log is made of.
+//! The basic types of the log.
 
 use bytes::Bytes;
 

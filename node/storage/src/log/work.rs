@@ -1,4 +1,4 @@
-//! What jobs do to the heads of their shards, and which records come with that.
+//! Translates writer jobs into updated shard heads and the records to write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl Touched {
     }
 
     fn same(&self, found: LogId, id: LogId) -> Result<(), Error> {
-        let what = || format!("{id:?} was named where the log has {found:?}");
+        let what = || format!("{id:?} does not match {found:?} in the log");
         if found == id { Ok(()) } else { Err(Error::misuse(self.shard.id, what())) }
     }
 

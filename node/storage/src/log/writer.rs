@@ -1,8 +1,8 @@
-//! The one writer: takes what has arrived, writes it at once, then tells everybody in order.
+//! The single log writer: collects pending jobs, writes them as one batch, then completes them in order.
 //!
-//! A batch that is the last one on disk, and not whole, passes for one that a crash tore. So something is
-//! written behind a vote, and behind the last batch when the state was flushed or the log is closed: after
-//! that, whatever spoils it is known for what it is.
+//! A corrupt final batch is indistinguishable from a torn write. An extra batch is therefore written after a
+//! vote, after a state flush and when the log is closed, so that later corruption of the preceding batch is
+//! detected.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -296,7 +296,7 @@ impl Writer {
             Ok(()) => self.core.room.note_chore(),
             // Its batches are read instead.
             Err(error) => {
-                tracing::warn!(%error, path = %segment.path().display(), "its summary could not be written");
+                tracing::warn!(%error, path = %segment.path().display(), "segment summary write failed");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Read transactions of an environment.
+//! Read transactions on an LMDB environment.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the rows stand for, and the row on disk that says it. Little-endian:
+//! The row that records the last applied entry and the membership. Little-endian:
 //!
 //! ```text
 //! 0 magic "QAPP" | 4 version u16 | 6 flags u16 (bit 0: there is a last entry) | 8 term | 16 node | 24 index

@@ -1,4 +1,4 @@
-//! The part of the actor that a snapshot needs which arrives.
+//! Installs incoming snapshots in the flush actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl Flusher {
         let generation = self.core.dir.state_generation(self.core.shard);
         let removed = generation.and_then(|now| self.core.dir.remove_other_states(self.core.shard, now));
         if let Err(error) = removed {
-            tracing::warn!(%error, "the state that was replaced stays until the next start");
+            tracing::warn!(%error, "failed to remove the old state; will retry at next start");
         }
     }
 

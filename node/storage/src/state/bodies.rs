@@ -1,5 +1,5 @@
-//! Reads values out of the log: from its recent records in memory, or from the disk by way of a small cache,
-//! since whoever works off a backlog asks for the messages of one record one after the other.
+//! Reads message bodies from the log: from recent records in memory, or from disk through a small cache. The
+//! cache helps because a consumer draining a backlog reads the messages of one record in sequence.
 
 use std::collections::VecDeque;
 

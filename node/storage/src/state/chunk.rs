@@ -1,4 +1,4 @@
-//! A chunk of a snapshot: rows in key order. Little-endian:
+//! The format of a snapshot chunk: rows in key order. Little-endian:
 //!
 //! ```text
 //! 0 rows u32 | rows: key length u16, key, value length u32, value | xxh3-64 of all before
@@ -50,9 +50,9 @@ pub(crate) fn rows(
     let bad = |what: &str| Error::BadChunk { shard, what: what.into() };
     let Some((body, sum)) = chunk.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
     if XxHash3_64::oneshot(body).to_le_bytes() != *sum {
-        return Err(bad("the checksum does not fit"));
+        return Err(bad("checksum mismatch"));
     }
-    let cut = || bad("a row ends behind its end");
+    let cut = || bad("a row extends past the end of the chunk");
     let (count, mut rest) = body.split_first_chunk::<4>().ok_or_else(cut)?;
     let count = u32::from_le_bytes(*count);
     for _ in 0..count {
@@ -63,7 +63,7 @@ pub(crate) fn rows(
         each(key, value)?;
         rest = after;
     }
-    if rest.is_empty() { Ok(count) } else { Err(bad("there is more than its rows")) }
+    if rest.is_empty() { Ok(count) } else { Err(bad("it has trailing data")) }
 }
 
 #[cfg(test)]

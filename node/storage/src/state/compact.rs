@@ -1,7 +1,8 @@
-//! Compaction: LMDB reuses free pages and never gives them back, so the tables are copied into a new
-//! environment. That one takes the place of the old one as a snapshot's does ([`super::fresh`]).
+//! Compacts the state. LMDB reuses free pages but never returns them to the file system, so the tables are
+//! copied to a new environment, which replaces the old one in the same way as a snapshot ([`super::fresh`]).
 //!
-//! The flush actor does it, so nothing changes on disk meanwhile and the overlays fit both environments.
+//! Compaction runs in the flush actor, so the disk does not change meanwhile and the overlays are valid for
+//! both environments.
 
 use std::sync::Arc;
 
@@ -37,13 +38,15 @@ impl Flusher {
     pub(super) async fn compact(&mut self) -> Result<(), Error> {
         let (old, refused) = (self.core.map(), |why: String| Error::NotCompacted { why });
         if self.fresh.is_some() {
-            return Err(refused("it receives a snapshot, which leaves no free pages".into()));
+            return Err(refused("it is receiving a snapshot, which also compacts the state".into()));
         }
         // The copy must not take what the log keeps for settles.
         let needed = old.quota(0).used_bytes;
         let free = old.look().free_bytes.saturating_sub(self.core.log.reserve_bytes());
         let no_space = || {
-            refused(format!("the copy takes about {needed} bytes, and its disk has {free} above the reserve"))
+            refused(format!(
+                "the copy needs about {needed} bytes, but the disk has only {free} above the reserve"
+            ))
         };
         if needed > free {
             return Err(no_space());

@@ -1,5 +1,5 @@
-//! The flush actor: the only writer of a shard's environments, that in use and that of a snapshot which
-//! arrives (`arrive.rs`).
+//! The flush actor: the only writer of a shard's LMDB environments, both the live one and that of an incoming
+//! snapshot (`arrive.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,7 +130,7 @@ impl Flusher {
         match self.transact_bring_in(upto) {
             Ok(more) => Ok(more),
             Err(Failure::Full | Failure::DiskFull) => {
-                tracing::warn!(path = %self.core.map().path().display(), "no room for bodies out of the log");
+                tracing::warn!(path = %self.core.map().path().display(), "no space to copy log bodies");
                 Ok(false)
             }
             Err(failure) => self.recover(failure).await.map(|()| false),

@@ -1,14 +1,13 @@
-//! The state that a snapshot becomes: an environment of its own, beside the one in use until it takes its
-//! place.
+//! Builds a new LMDB environment from a snapshot, next to the live one, and then swaps it in.
 //!
-//! Rows are written as they arrive, in transactions of a few MiB, and hardly anything is synced: if the
-//! process dies, all of it is thrown away. At the end it is synced and gets the name of the next generation,
-//! `state-0.1` after `state-0`. Getting the name is the switch: a state is opened in the highest generation
-//! that has one, and whatever else is there is removed. So a crash finds the state before the snapshot or the
-//! one after it, and never a part of either.
+//! Rows are written as they arrive, in transactions of a few MiB and mostly without syncing; after a crash
+//! the partial environment is discarded. At the end it is synced and renamed to the next generation, for
+//! example `state-0.1` after `state-0`. The rename is the atomic switch: startup opens the highest generation
+//! and removes everything else. A crash therefore leaves either the old state or the new one, never a
+//! mixture.
 //!
-//! Memory: what one transaction writes. LMDB keeps the pages of the largest one for the next, and all of them
-//! go with the environment, which is closed and opened once more before it is used.
+//! Memory use is that of one transaction. LMDB keeps the pages of its largest transaction for reuse, so the
+//! environment is closed and reopened before it goes live.
 
 use std::path::PathBuf;
 
@@ -106,7 +105,7 @@ impl Fresh {
     /// is a bug.
     pub fn complete(&self, shard: ShardId, last: &Last, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
-            let what = format!("{} rows were written and {} were announced", self.rows, last.rows);
+            let what = format!("wrote {} rows, expected {}", self.rows, last.rows);
             return Err(Failure::Fatal(Error::BadChunk { shard, what }));
         }
         self.map.write(None, &mut |map, txn| Ok(applied::save(map, txn, &last.applied)?), || ())?;
@@ -139,7 +138,7 @@ impl Fresh {
         let path = self.map.path().to_owned();
         drop(self.map);
         if let Err(error) = std::fs::remove_dir_all(&path) {
-            tracing::warn!(%error, path = %path.display(), "a part of a snapshot stays until the next start");
+            tracing::warn!(%error, path = %path.display(), "failed to remove a partial snapshot");
         }
     }
 }

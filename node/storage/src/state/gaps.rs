@@ -1,9 +1,9 @@
-//! Where the running entry has found no rows: what it read in vain it does not read again.
+//! Caches the key ranges that the current entry found empty, so that it does not scan them again.
 //!
-//! A queue's rows come at one end and go at the other, and a removed row stays as a tombstone until it is
-//! flushed. Whoever looks for the first row steps over all of them, each time: many at once would cost their
-//! square. So a read notes the stretch that it stepped over, and the next one begins behind it. A row that is
-//! put there ends the stretch. Nothing depends on what is noted but the time that it takes.
+//! A queue's rows are added at one end and removed at the other, and a removed row remains as a tombstone
+//! until the next flush. Each search for the first row would skip all of them, at quadratic total cost. A
+//! read therefore records the range that it skipped, and the next read starts after it. Inserting a row into
+//! the range shortens it. The cache affects only performance.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,9 @@
-//! Bodies stay where they are already: in the log. A row says where, so that a body is written once, and a
-//! message that is acknowledged before its part of the log goes is never written again.
+//! Keeps message bodies in the Raft log instead of copying them into the state. A row points to the body, so
+//! it is written once, and never again if the message is acknowledged before that part of the log is purged.
 //!
-//! The table `in_log` of the environment tells which records are still needed: its keys are `index u64 BE |
-//! key of the row`, its values `length u32 LE | xxh3-64 of key and length`. It is kept in the transactions
-//! that change the rows. What must leave the log all the same is brought in: the row then holds the body
-//! itself.
+//! The LMDB table `in_log` tracks the records that are still referenced. Its keys are `index u64 BE | key of
+//! the row`, and its values `length u32 LE | xxh3-64 of key and length`. It is updated in the same
+//! transactions as the rows. If a referenced record must be purged, the body is first copied into its row.
 
 use bytes::Bytes;
 use heed::{RoTxn, RwTxn};
@@ -100,7 +99,7 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
     let (first, end) = (log.first(), log.last().map_or(0, |id| id.index + 1));
     if needed.from.is_some_and(|from| from < first) || last.is_some_and(|last| last >= end) {
         let what =
-            format!("it needs the records {:?} to {last:?}, and the log has {first} to {end}", needed.from);
+            format!("it references records {:?} to {last:?}, but the log has {first} to {end}", needed.from);
         return Err(Error::corrupt(map.path().display().to_string(), what));
     }
     Ok(needed)

@@ -1,5 +1,5 @@
-//! Receiving a snapshot: chunks are checked as they arrive, and handed in groups to the actor, which makes a
-//! new environment of them ([`super::fresh`]).
+//! Receives a snapshot: verifies chunks as they arrive and passes them in groups to the flush actor, which
+//! builds a new environment ([`super::fresh`]).
 
 use std::sync::atomic::Ordering;
 
@@ -103,7 +103,7 @@ impl Installer {
         // The future of a chunk may have been dropped before it saw its error.
         self.written().await?;
         if rows != self.rows {
-            let what = format!("{} rows arrived and {rows} were announced", self.rows);
+            let what = format!("received {} rows, expected {rows}", self.rows);
             return Err(Error::BadChunk { shard: self.state.core.shard, what });
         }
         let number = self.number;

@@ -1,4 +1,4 @@
-//! Installing a snapshot: what is there at each point of it, and that nothing of it stays.
+//! Tests of snapshot installation: the state at each step, and the cleanup afterwards.
 
 use std::fs;
 use std::path::Path;

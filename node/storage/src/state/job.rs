@@ -1,4 +1,4 @@
-//! What the flush actor is asked to do.
+//! Requests to the flush actor.
 
 use bytes::Bytes;
 use tokio::sync::oneshot;

@@ -1,5 +1,5 @@
-//! The key of a row in memory. Applying an entry mostly searches trees of these, so a key has its first bytes
-//! in itself: comparing two follows no pointer, and making one allocates nothing.
+//! The in-memory row key. Applying an entry mostly searches trees of keys, so the leading bytes are stored
+//! inline to avoid allocations and pointer chasing.
 
 use std::cmp::Ordering;
 use std::ops::Deref;

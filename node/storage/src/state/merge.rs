@@ -1,5 +1,5 @@
-//! One ordered view of several levels: the newest that knows a key decides, and a tombstone hides what is
-//! below.
+//! Merges several levels into one ordered view. The newest level that has a key wins, and a tombstone hides
+//! older values.
 
 use std::cell::OnceCell;
 use std::iter::Peekable;

@@ -1,12 +1,12 @@
-//! The machine's rows of one shard: an ordered overlay in memory over an LMDB environment.
+//! The state machine's rows for one shard: an ordered in-memory overlay on top of an LMDB environment.
 //!
-//! Reads go through the levels from new to old: what the running entry wrote, the active overlay, the frozen
-//! overlay that is being flushed, the disk. A flush freezes the active overlay, waits until the log on disk
-//! has every entry in it, and writes it with the applied id in one synced transaction. So what is on disk is
-//! always the state after one entry that the log has.
+//! Reads check the levels from newest to oldest: the current entry's writes, the active overlay, the frozen
+//! overlay being flushed, and the disk. A flush freezes the active overlay, waits until all its entries are
+//! durable in the log, and writes it with the applied id in one synced transaction. The on-disk state
+//! therefore always corresponds to an entry in the log.
 //!
-//! A flush happens when the active overlay is over its bound, and when somebody calls [`State::flush`]. There
-//! is no clock here: whoever runs the node calls it, about once a second.
+//! A flush starts when the active overlay exceeds its size limit, or on a call to [`State::flush`]. This
+//! module has no timer: the node makes that call about once a second.
 
 mod applied;
 mod arrive;
@@ -97,8 +97,11 @@ impl State {
             (applied::load(&map, view.txn())?, in_log::load(&map, view.txn(), log)?, rows)
         };
         if log.purged().map(|id| id.index) > applied.last.map(|id| id.index) {
-            let what =
-                format!("the log was purged up to {:?}, the state has {:?}", log.purged(), applied.last);
+            let what = format!(
+                "the log was purged up to {:?}, but the state is only at {:?}",
+                log.purged(),
+                applied.last
+            );
             return Err(Error::corrupt(path.display().to_string(), what));
         }
         let core = Arc::new(Core {

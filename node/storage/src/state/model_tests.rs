@@ -1,4 +1,5 @@
-//! A state is an ordered map, whatever is flushed, brought in, purged, sent and opened again in between.
+//! Model tests: the state behaves like an ordered map across flushes, body copies, purges, snapshots and
+//! restarts.
 
 use bytes::Bytes;
 use proptest::prelude::*;

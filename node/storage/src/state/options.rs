@@ -1,4 +1,4 @@
-//! How a state behaves.
+//! State store configuration.
 
 use crate::OnFatal;
 use crate::map::MapSize;

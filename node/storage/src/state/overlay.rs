@@ -1,4 +1,4 @@
-//! Rows in memory, tombstones among them.
+//! The in-memory overlay of rows and tombstones.
 
 use std::collections::BTreeMap;
 

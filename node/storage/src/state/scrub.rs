@@ -1,5 +1,5 @@
-//! Scrubbing: everything that a node keeps is read and checked, so that damage is found while the other nodes
-//! still have what it took. It goes in short steps and holds nothing in between.
+//! Scrubbing: reads and verifies all of a node's data, so that corruption is found while other nodes still
+//! have a good copy. It runs in short steps and holds no resources between them.
 
 use super::row;
 use super::shared::Core;

@@ -1,4 +1,4 @@
-//! What the callers and the flush actor share.
+//! State shared between the flush actor and its callers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! The rows on disk at one moment, in key order, in chunks.
+//! Reads a point-in-time snapshot of the on-disk rows as chunks in key order.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;

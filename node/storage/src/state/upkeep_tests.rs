@@ -1,4 +1,4 @@
-//! Compaction and scrubbing.
+//! Tests of compaction and scrubbing.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;

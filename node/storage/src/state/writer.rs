@@ -1,4 +1,4 @@
-//! One entry's changes: seen by its own reads, published together or not at all.
+//! The write set of one entry. It is visible to the entry's own reads and is committed atomically.
 
 use std::cell::RefCell;
 
@@ -167,7 +167,7 @@ impl Store for StateWriter<'_> {
     fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError> {
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(StoreError(format!(
-                "a key of {} bytes; 1 to {KEY_BYTES_MAX} are possible",
+                "invalid key length of {} bytes; must be 1 to {KEY_BYTES_MAX}",
                 key.len()
             )));
         }
