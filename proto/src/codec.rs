@@ -1,8 +1,8 @@
-//! The codec of every call: protobuf, after a count of the parts of a request.
+//! The gRPC codec: protobuf, with a limit on the number of fields in a request.
 //!
-//! Two bytes on the wire are an empty part, which takes a hundred when it is decoded: 17 MiB of them are a
-//! GiB, before anybody has looked at a limit. So what a request may have of parts is counted in its bytes,
-//! before anything is made of them.
+//! An empty nested message takes two bytes on the wire and about a hundred once decoded, so 17 MiB could
+//! expand to a GiB before any limit is checked. The fields are therefore counted in the raw bytes before
+//! decoding.
 
 use std::marker::PhantomData;
 
@@ -94,7 +94,7 @@ fn check(message: &[u8], most: usize) -> Result<(), Status> {
     if message.len() <= 2 * most || count(message, 2, most) <= most {
         return Ok(());
     }
-    Err(Status::invalid_argument(format!("a request of more than {most} parts")))
+    Err(Status::invalid_argument(format!("the request has more than {most} fields")))
 }
 
 /// Counts fields down to a depth; stops when there are more than `most`.

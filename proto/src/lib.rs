@@ -1,7 +1,6 @@
-//! The wire of Quorate, compiled from the `.proto` files in `proto/`, and the [`codec`] of its calls: nothing
-//! else lives here.
+//! Quorate's wire protocol: the code generated from the `.proto` files in `proto/`, and the gRPC [`codec`].
 //!
-//! [`v1`] is the public API, stable within its version. [`peer::v1`] is spoken between nodes only.
+//! [`v1`] is the public API, stable within its version. [`peer::v1`] is used only between nodes.
 // Generated code: the .proto files carry the documentation.
 #![allow(missing_docs, clippy::too_many_lines)]
 

@@ -1,7 +1,7 @@
-//! Calls with one request and one answer, known by the type of the request.
+//! Unary gRPC calls, identified by their request type.
 //!
-//! A generated client compiles tonic's code, and its caller's retries, once for each method. A caller that
-//! encodes the request itself and sends it with [`Encoded`] compiles them once for all.
+//! A generated client instantiates tonic's code, and the caller's retry logic, once per method. A caller that
+//! encodes the request itself and sends it with [`Encoded`] instantiates them only once.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;

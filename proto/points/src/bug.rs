@@ -1,6 +1,6 @@
-//! The bugs that can be planted.
+//! Bugs that the simulator can inject to verify that its checks detect them.
 //!
-//! Each stands at one place of the product, in a line or a few, where a hurried author might have made it.
+//! Each is a plausible mistake of a few lines at one place in the product.
 
 macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $promise:literal;)*) => {

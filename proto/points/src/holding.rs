@@ -1,4 +1,4 @@
-//! What a component holds in memory, for a simulation that watches its bounds.
+//! Per-component memory accounting, which lets the simulator check memory limits.
 
 /// Who holds bytes that somebody else decides about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,7 +34,7 @@ impl Component {
 
 /// Stands for bytes that a component of this host holds until it is dropped; of no size but in a simulation.
 #[derive(Debug)]
-#[must_use = "what is dropped is not held"]
+#[must_use = "the memory is accounted for only while this value is alive"]
 pub struct Holding {
     #[cfg(feature = "simulation")]
     of: Option<(Component, u64, u64)>,

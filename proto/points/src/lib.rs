@@ -1,19 +1,20 @@
-//! Points in the product's code where the simulator looks or interferes.
+//! Hooks in the product code for the simulator's observation and fault injection.
 //!
-//! A build of the product has none of this: without the feature `simulation` every function here is a
-//! constant or does nothing, and the compiler removes the call with its condition. With it (only
-//! `quorate-sim` asks for it) a point asks the `Probe` that the running simulation installed on its thread;
-//! a thread without one sees a constant too.
+//! Production builds contain none of this: without the `simulation` feature every function is a constant or a
+//! no-op, and the compiler removes the call and its branch. With the feature, which only `quorate-sim`
+//! enables, a hook calls the `Probe` that the simulation installed on the current thread. A thread without a
+//! probe also gets the constant.
 //!
-//! Kinds of points:
-//! * [`buggify`]: behave correctly but oddly here (a batch of one, a dropped reply). The idea is
-//!   FoundationDB's.
-//! * [`planted`]: misbehave on purpose. The harness proves with it that it would notice.
-//! * [`applied`]: tell what was applied, so that a checker outside can compare nodes.
-//! * [`touched`] and [`spend`]: work takes time there, too. [`Holding`]: memory is accounted for there, by
-//!   component.
+//! Kinds of hooks:
 //!
-//! The crate knows nothing of the product, so every other crate may depend on it.
+//! * [`buggify`]: triggers unusual but correct behaviour, such as a batch of one or a dropped reply. The idea
+//!   comes from FoundationDB.
+//! * [`planted`]: injects a deliberate bug, to prove that the harness detects it.
+//! * [`applied`]: reports applied entries, so that an external checker can compare nodes.
+//! * [`touched`] and [`spend`]: charge simulated time for work.
+//! * [`Holding`]: accounts for memory by component.
+//!
+//! The crate does not depend on the product, so every other crate may depend on it.
 
 mod bug;
 mod holding;

@@ -1,4 +1,4 @@
-//! Who answers at the points: one probe per thread, since a simulation has one thread.
+//! The probe that handles the hooks. There is one per thread, since a simulation is single-threaded.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! How often which values come: they are counted in classes, each reaching twice as far as the one before.
+//! A histogram with exponential buckets: each upper bound is twice the previous one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,6 +1,5 @@
-//! What clients and nodes agree on beside the wire: bounds, names, what a pattern of subjects matches, and
-//! how values are counted. It depends on nothing, so everything may depend on it, and each of these stands in
-//! one place.
+//! Definitions shared by clients and nodes outside the wire protocol: limits, naming rules, subject patterns
+//! and histograms. The crate has no dependencies, so any crate may depend on it.
 
 pub mod histogram;
 pub mod limits;

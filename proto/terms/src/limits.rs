@@ -1,4 +1,4 @@
-//! Every bound that a client, a node and the command line share, with its unit in its name.
+//! Limits shared by the client, the node and the CLI, each with its unit in its name.
 
 /// Longest name of a queue or subscription, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;

@@ -1,4 +1,4 @@
-//! What queues, subscriptions, namespaces, users and nodes can be called.
+//! The naming rule for queues, subscriptions, namespaces, users and nodes.
 
 /// Whether all characters are of a-z A-Z 0-9 . _ - and the first is a letter or a digit. Each kind of name
 /// has a greatest length of its own.

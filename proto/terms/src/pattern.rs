@@ -1,11 +1,12 @@
-//! Patterns of subjects: tokens between dots, `*` for any one token, a last `>` for one or more.
+//! Subject patterns: dot-separated tokens, where `*` matches any one token and a final `>` matches one or
+//! more.
 
 use crate::limits::SUBJECT_BYTES_MAX;
 
 /// Whether a pattern means something; an empty one is no condition. What is wrong with it otherwise.
 pub fn check(pattern: &str) -> Result<(), String> {
     if pattern.len() > SUBJECT_BYTES_MAX {
-        return Err(format!("a pattern has at most {SUBJECT_BYTES_MAX} bytes, got {}", pattern.len()));
+        return Err(format!("a pattern can have at most {SUBJECT_BYTES_MAX} bytes, got {}", pattern.len()));
     }
     if pattern.is_empty() {
         return Ok(());
@@ -17,11 +18,11 @@ pub fn check(pattern: &str) -> Result<(), String> {
         }
         if token.len() > 1 && token.contains(['*', '>']) {
             return Err(format!(
-                "in {pattern:?} a wildcard is part of a token: it stands alone between dots"
+                "invalid pattern {pattern:?}: a wildcard must be a whole token between dots"
             ));
         }
         if token == ">" && tokens.peek().is_some() {
-            return Err(format!("in {pattern:?} something follows >, which stands for all the rest"));
+            return Err(format!("invalid pattern {pattern:?}: > must be the last token"));
         }
     }
     Ok(())
@@ -33,7 +34,7 @@ pub fn check_subject(subject: &str) -> Result<(), String> {
         return Err(format!("{subject:?} has an empty token"));
     }
     match subject.contains(['*', '>']) {
-        true => Err(format!("{subject:?} has a wildcard: those are for patterns")),
+        true => Err(format!("{subject:?} contains a wildcard, which is allowed only in patterns")),
         false => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! An encrypted connection, and whose it is.
+//! An accepted TLS connection and the identity of its peer.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The side that is connected to.
+//! The server side of TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Reads ahead of TLS, which asks the system for 4 KiB at a time: a call for each would cost more than the
-//! encryption.
+//! A read buffer beneath TLS. The TLS library reads 4 KiB at a time, and a system call for each read would
+//! cost more than the encryption.
 
 use std::io;
 use std::pin::Pin;

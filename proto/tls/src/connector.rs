@@ -1,4 +1,4 @@
-//! The side that connects.
+//! The client side of TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -96,8 +96,8 @@ fn of_the_system() -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     let (taken, _) = roots.add_parsable_certificates(found.certs);
     if taken == 0 {
-        let problem = "the system trusts no authority: name the one of the cluster";
-        return Err(Error::of(Path::new("the system's certificates"), problem));
+        let problem = "no trusted CA certificates found: specify the cluster's CA certificate";
+        return Err(Error::of(Path::new("system trust store"), problem));
     }
     Ok(roots)
 }

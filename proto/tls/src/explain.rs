@@ -1,12 +1,12 @@
-//! What went wrong with a handshake, for people.
+//! Human-readable explanations of TLS handshake failures.
 
 use std::error::Error;
 use std::io;
 
 use rustls::CertificateError;
 
-const REQUIRED: &str = "it requires a client certificate";
-const NOT_ACCEPTED: &str = "it does not accept the client certificate";
+const REQUIRED: &str = "the server requires a client certificate";
+const NOT_ACCEPTED: &str = "the server rejected the client certificate";
 /// What the other side says of the client's certificate. HTTP/2 passes on the words of an error and not its
 /// type, so they are found by the names of the alerts.
 const ALERTS: [(&str, &str); 6] = [
@@ -23,7 +23,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> Option<&'static str> {
     let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     match inner.and_then(|inner| inner.downcast_ref()).or_else(|| error.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(problem)) => of_server(problem),
-        Some(rustls::Error::InvalidMessage(_)) => Some("it does not speak TLS: try http://"),
+        Some(rustls::Error::InvalidMessage(_)) => Some("the server does not use TLS: try http://"),
         _ => {
             let said = error.to_string();
             let (_, alert) = said.split_once("received fatal alert: ")?;
@@ -36,15 +36,17 @@ fn of_server(problem: &CertificateError) -> Option<&'static str> {
     match problem {
         // Another authority of the same name has not signed it.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            Some("its certificate is signed by an authority that is not trusted here")
+            Some("the server certificate is signed by an untrusted certificate authority")
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            Some("its certificate is for other names than this address")
+            Some("the server certificate is not valid for this host name or address")
         }
         CertificateError::Expired
         | CertificateError::ExpiredContext { .. }
         | CertificateError::NotValidYet
-        | CertificateError::NotValidYetContext { .. } => Some("its certificate is not valid at this time"),
+        | CertificateError::NotValidYetContext { .. } => {
+            Some("the server certificate has expired or is not yet valid")
+        }
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM files.
+//! Loads certificates and private keys from PEM files.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     let failed = |problem| Error::of(path, problem);
     let found = CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<Vec<_>, _>>();
     match found.map_err(failed)? {
-        none if none.is_empty() => Err(Error::of(path, "there is no certificate in it")),
+        none if none.is_empty() => Err(Error::of(path, "no certificate found in the file")),
         found => Ok(found),
     }
 }
@@ -50,10 +50,7 @@ fn check_mode(path: &Path) -> Result<(), Error> {
     let mode = std::fs::metadata(path).map_err(|e| Error::of(path, e))?.permissions().mode();
     match mode & MODE_OF_OTHERS {
         0 => Ok(()),
-        _ => Err(Error::of(
-            path,
-            "everybody on this machine may read it: take that from them with chmod o-rwx",
-        )),
+        _ => Err(Error::of(path, "the file is accessible to all users: restrict it with chmod o-rwx")),
     }
 }
 

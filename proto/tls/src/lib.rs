@@ -1,8 +1,8 @@
-//! How clients and nodes encrypt their connections and know each other: TLS 1.2 and 1.3, with certificates
-//! and keys in PEM files that are read again when they change.
+//! Encryption and authentication for clients and nodes: TLS 1.2 and 1.3, with certificates and keys in PEM
+//! files that are reloaded when they change.
 //!
-//! A member of a cluster has a certificate with the name `quorate://CLUSTER/node/NAME` ([`names`]). Members
-//! accept each other by it, whatever their addresses are.
+//! A cluster member's certificate contains the name `quorate://CLUSTER/node/NAME` ([`names`]). Members
+//! authenticate each other by that name, regardless of their addresses.
 
 mod accepted;
 mod acceptor;

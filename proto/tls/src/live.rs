@@ -1,4 +1,4 @@
-//! What is made of files, and made again when they change: a certificate is renewed without a restart.
+//! Reloads TLS configuration when its files change, so that certificates can be rotated without a restart.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -64,10 +64,10 @@ impl<T> Live<T> {
                 made.of = now; // a problem is told once
                 match (self.make)() {
                     Ok(value) => {
-                        tracing::info!("{} changed, and what is new applies from now on", self.what);
+                        tracing::info!("{} reloaded after a file change", self.what);
                         made.value = Arc::new(value);
                     }
-                    Err(e) => tracing::error!("{} changed, and cannot be used: {e}", self.what),
+                    Err(e) => tracing::error!("failed to reload {} after a file change: {e}", self.what),
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Members know each other: by the cluster's authority, and by a name that only members have.
+//! Mutual authentication of cluster members, by the cluster's CA and a member name in the certificate.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     if uris.iter().any(|uri| names::node(uri).is_some_and(|(of, _)| of == cluster)) {
         return Ok(());
     }
-    let problem = format!("the certificate is of no member of {cluster:?}: its names are {uris:?}");
+    let problem =
+        format!("the certificate does not identify a member of cluster {cluster:?}: its names are {uris:?}");
     Err(Error::General(problem))
 }
 

@@ -1,4 +1,4 @@
-//! Names in certificates: URIs among the alternative names of the subject, compared letter by letter.
+//! Identities in certificates: URI subject alternative names, compared exactly.
 
 use std::path::Path;
 
