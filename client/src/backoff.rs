@@ -1,4 +1,4 @@
-//! How long to wait between attempts.
+//! Exponential backoff with jitter for retries.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A backup on its way from the cluster.
+//! Streams a backup from the cluster.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tonic::Streaming;
 use crate::error::Error;
 use crate::status::{Verdict, judge};
 
-/// The bytes of a backup, as `quorate cluster restore` reads them. Dropping it gives the backup up.
+/// A backup stream, in the format that `quorate cluster restore` reads. Dropping it cancels the backup.
 ///
 /// ```no_run
 /// # use quorate_client::Client;
@@ -35,11 +35,12 @@ impl Backup {
         Self { answers: Ok(answers), timeout }
     }
 
-    /// The next bytes, or `None` when the backup is complete. The node waits for a minute at most.
+    /// Returns the next chunk, or `None` when the backup is complete. The node waits at most a minute for the
+    /// client to read.
     ///
     /// # Errors
-    /// [`Error::Interrupted`] if the node gave it up, was lost, or sent nothing within the client's timeout.
-    /// The bytes so far are of no use then.
+    /// [`Error::Interrupted`] if the node aborted the backup, became unreachable, or sent nothing within the
+    /// client's timeout. Discard the partial backup in that case.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let answers = self.answers.as_mut().map_err(|error| error.clone())?;
         let error = match tokio::time::timeout(self.timeout, answers.message()).await {
@@ -50,7 +51,7 @@ impl Backup {
                     Error::Interrupted(answer)
                 }
             },
-            Err(_) => Error::Interrupted("does not answer in time".into()),
+            Err(_) => Error::Interrupted("timed out".into()),
         };
         self.answers = Err(error.clone());
         Err(error)

@@ -1,4 +1,4 @@
-//! Calls with one answer: where they go, of which namespace they are, and how long they may take.
+//! Unary gRPC calls, with routing, namespace and timeout.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The cluster as its nodes see it.
+//! Cluster administration: membership, status, recovery, backups and upgrades.
 
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
@@ -9,7 +9,8 @@ use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
 use crate::error::Error;
 
-/// The cluster and its members. Any node answers questions; the leader changes members.
+/// Inspects and manages cluster members. Any node serves status requests; the leader handles membership
+/// changes.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -30,31 +31,31 @@ impl Cluster {
         Self { calls }
     }
 
-    /// Who the members are and who leads, as one node knows it.
+    /// Returns the members and the leader, as seen by one node.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn members(&self) -> Result<Members, Error> {
         let seen = self.calls.read_anywhere(v1::MembersRequest {}).await?;
         Ok(Members::from_wire(seen))
     }
 
-    /// Every replica's own account; one that did not answer is listed as unreachable.
+    /// Returns the status of every replica. Those that do not respond are listed as unreachable.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn status(&self) -> Result<Vec<ReplicaStatus>, Error> {
         let seen = self.calls.read_anywhere(v1::StatusRequest {}).await?;
         Ok(seen.replicas.into_iter().map(ReplicaStatus::from_wire).collect())
     }
 
-    /// Lets another member lead: the one of this name, or of those whose disks are well the one whose log is
-    /// longest. Returns its name when it leads.
+    /// Transfers leadership to the named member or, with `None`, to the member with the longest log among
+    /// those with healthy disks. Returns the new leader's name once it has taken over.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_MEMBER`, `MEMBER_UNFIT` if it has no vote or does not take over in time;
-    /// [`Error::NoLeader`]; [`Error::Unknown`] if nobody was known to lead: look who does before asking
-    /// again.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is not a voter or
+    /// does not take over in time; [`Error::NoLeader`]; [`Error::Unknown`] if no leader was known: check the
+    /// current leader before retrying.
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<String, Error> {
         let seen = self.members().await?;
         let leader = seen.members.into_iter().find(|member| Some(member.id) == seen.leader_id);
@@ -70,21 +71,21 @@ impl Cluster {
         Ok(done.name)
     }
 
-    /// Before a member is taken down: it lets others lead, and its health over HTTP says that it is not
-    /// ready. Returns when it does not lead any more, or when nobody has taken over in 3 s. Ends with
-    /// [`undrain`](Self::undrain) or with the process of the member.
+    /// Drains a member before shutdown: it avoids leadership, and its HTTP health check reports not ready.
+    /// Returns when it is no longer the leader, or after 3 s if no other member took over. The drain lasts
+    /// until [`undrain`](Self::undrain) or until the member's process exits.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_MEMBER`, `MEMBER_UNFIT` if it does not answer; [`Error::NoLeader`] if no endpoint
-    /// answers within the client's timeout.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is unreachable;
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn drain(&self, name: &str) -> Result<(), Error> {
         self.set_drained(name, true).await
     }
 
-    /// The member may lead again.
+    /// Ends a drain, so that the member can become leader again.
     ///
     /// # Errors
-    /// As [`drain`](Self::drain).
+    /// Same as [`drain`](Self::drain).
     pub async fn undrain(&self, name: &str) -> Result<(), Error> {
         self.set_drained(name, false).await
     }
@@ -94,45 +95,48 @@ impl Cluster {
         self.calls.read_anywhere(request).await.map(drop)
     }
 
-    /// Removes the member of this name for good: its data is of no use any more, and its id never used again.
-    /// A node of the same name with an empty data directory may join later.
+    /// Permanently removes a member. Its data becomes unusable and its id is never reused. A node with the
+    /// same name and an empty data directory may join later.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_MEMBER`, `QUORUM_AT_RISK` if too few of the others answer to go on without it;
-    /// [`Error::NoLeader`]; [`Error::Unknown`], with the reason `UNKNOWN_MEMBER` if it is gone and an attempt
-    /// of this call may have removed it.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other members are
+    /// reachable to form a quorum; [`Error::NoLeader`]; [`Error::Unknown`], with reason `UNKNOWN_MEMBER` if
+    /// an earlier attempt of this call may have removed the member.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
         let request = v1::RemoveMemberRequest { name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// Who of the members answers, and how long the log of each is: for [`recover`](Self::recover).
+    /// Lists each member's reachability and log position, to choose one for [`recover`](Self::recover).
     ///
     /// # Errors
-    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint answers within the client's timeout.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if no endpoint responds within
+    /// the client's timeout.
     pub async fn survivors(&self) -> Result<Vec<Survivor>, Error> {
         let seen = self.calls.read_anywhere(v1::RecoverRequest::default()).await?;
         Ok(seen.members.into_iter().map(Survivor::from_wire).collect())
     }
 
-    /// Has the member of this name go on alone when most of the voters are lost for good. What only they had
-    /// is lost, though it may have been acknowledged, and their data must not be started again: they come
-    /// back as new members, with empty directories. Returns before the member goes on, which takes some
-    /// seconds.
+    /// Forces the named member to continue alone after the permanent loss of a majority of voters. Data held
+    /// only by the lost members is lost, even if it was acknowledged. Never restart them with their old data:
+    /// they must rejoin as new members with empty data directories. Returns before recovery completes, which
+    /// takes a few seconds.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_MEMBER`; `MEMBER_UNFIT` if a majority of the voters answers, the member does not, or
-    /// another one has a longer log; [`Error::NoLeader`] if no endpoint answers within the client's timeout.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if a majority of voters is
+    /// reachable, the member is unreachable, or another member has a longer log; [`Error::NoLeader`] if no
+    /// endpoint responds within the client's timeout.
     pub async fn recover(&self, name: &str) -> Result<(), Error> {
         let request = v1::RecoverRequest { name: name.to_owned() };
         self.calls.read_anywhere(request).await.map(drop)
     }
 
-    /// Begins a backup of everything that was acknowledged before the call. It is sent no faster than
-    /// `bytes_per_second`, which is 65,536 at least.
+    /// Starts a backup of everything acknowledged before the call. `bytes_per_second` limits the transfer
+    /// rate; the minimum is 65,536.
     ///
     /// # Errors
-    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while two others are under way.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::OutOfTime`] while
+    /// two other backups are running.
     pub async fn backup(&self, bytes_per_second: Option<u64>) -> Result<Backup, Error> {
         let request = v1::BackupRequest { bytes_per_second: bytes_per_second.unwrap_or(0) };
         let begin = |channel| async move {
@@ -142,12 +146,14 @@ impl Cluster {
         Ok(Backup::new(led.map_err(|failed| failed.error)?.value.into_inner(), self.calls.timeout))
     }
 
-    /// Has a member give the free pages of its state back to the file system. It lets others lead meanwhile.
-    /// Returns how many bytes they were, however long it takes. Dropping the future does not stop it.
+    /// Compacts a member's state file, returning free pages to the file system. The member avoids leadership
+    /// meanwhile. Waits for completion without a timeout and returns the bytes freed. Dropping the future
+    /// does not stop the compaction.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_MEMBER`; `MEMBER_UNFIT` if it does not answer, has no room for a copy of its state,
-    /// or is busy with other such work; [`Error::NoLeader`] if no endpoint answers.
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `MEMBER_UNFIT` if the member is unreachable, lacks
+    /// disk space for a copy of its state, or is running other maintenance; [`Error::NoLeader`] if no
+    /// endpoint responds.
     pub async fn compact(&self, name: &str) -> Result<u64, Error> {
         let request = v1::CompactRequest { name: name.to_owned(), id: self.calls.router.random().next_u64() };
         loop {
@@ -158,11 +164,12 @@ impl Cluster {
         }
     }
 
-    /// Has a member read and check its log and its state, no faster than `bytes_per_second`, which is 65,536
-    /// at least. Returns how many bytes they were, however long it takes. A member that finds damage ends.
+    /// Checks a member's log and state for corruption; the member exits if it finds any. `bytes_per_second`
+    /// limits the read rate; the minimum is 65,536. Waits for completion without a timeout and returns the
+    /// bytes checked.
     ///
     /// # Errors
-    /// As [`compact`](Self::compact).
+    /// Same as [`compact`](Self::compact).
     pub async fn scrub(&self, name: &str, bytes_per_second: Option<u64>) -> Result<u64, Error> {
         let (id, bytes_per_second) = (self.calls.router.random().next_u64(), bytes_per_second.unwrap_or(0));
         let request = v1::ScrubRequest { name: name.to_owned(), id, bytes_per_second };
@@ -174,24 +181,24 @@ impl Cluster {
         }
     }
 
-    /// Asks a member itself, at its client address, for its settings, its log and its metrics.
+    /// Fetches a member's settings, recent log output and metrics directly from its client address.
     ///
     /// # Errors
-    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`] if it does not answer within the client's timeout;
-    /// [`Error::Protocol`] if another node answers there.
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`] if the member does not respond
+    /// within the client's timeout; [`Error::Protocol`] if a different node responds at that address.
     pub async fn diagnose(&self, member: &Member) -> Result<Diagnosis, Error> {
-        let elsewhere = || Error::Protocol(format!("{} is not at {:?}", member.name, member.client_addr));
+        let elsewhere = || Error::Protocol(format!("{} not found at {:?}", member.name, member.client_addr));
         let only = Address::parse(&member.client_addr).map_err(|_| elsewhere())?;
         let answer = self.calls.read_at(only, v1::DiagnoseRequest {}).await?;
         let v1::DiagnoseResponse { name, program, settings, log, metrics } = answer;
         if name == member.name { Ok(Diagnosis { program, settings, log, metrics }) } else { Err(elsewhere()) }
     }
 
-    /// The administrative acts since a time, in milliseconds since 1970, in their order: the last 100,000 are
-    /// remembered. With a name: those of that user.
+    /// Returns audit events since a time in Unix milliseconds, oldest first, optionally for one user only.
+    /// The cluster keeps the last 100,000 events.
     ///
     /// # Errors
-    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn audit(&self, since_ms: u64, user: Option<&str>) -> Result<Vec<Act>, Error> {
         let (mut found, mut from) = (Vec::new(), 0);
         loop {
@@ -206,23 +213,23 @@ impl Cluster {
         }
     }
 
-    /// Which versions of the replicated data the members' programs read and write, and which one is active,
-    /// as one node knows it.
+    /// Returns the active data format version and the versions that each member can read and write, as seen
+    /// by one node.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no endpoint answers within the client's timeout.
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
     pub async fn version(&self) -> Result<Versions, Error> {
         let seen = self.calls.read_anywhere(v1::VersionRequest {}).await?;
         Ok(Versions::from_wire(seen))
     }
 
-    /// Raises the active version to `to`, or to the highest that every member reads and writes. Returns the
-    /// one that is active then. It is never lowered, and a program that does not read it can take part no
-    /// more.
+    /// Raises the active data format version to `to` or, with `None`, to the highest that every member can
+    /// read and write. Returns the resulting version. This is irreversible: binaries that cannot read the
+    /// version can no longer participate.
     ///
     /// # Errors
-    /// Reason `VERSION_NOT_READ` if a member does not read it or does not answer; [`Error::NoLeader`];
-    /// [`Error::Unknown`]: it is harmless to ask again.
+    /// [`Error::Refused`] with reason `VERSION_NOT_READ` if a member does not support the version or is
+    /// unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
         let request = v1::RaiseVersionRequest { to: to.unwrap_or(0) };
         Ok(self.calls.change(request).await?.active)

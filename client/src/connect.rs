@@ -1,4 +1,4 @@
-//! How connections are made. Any byte stream will do, which is how a simulation drives the client.
+//! Connection setup. The transport is any byte stream, so simulations can supply their own.
 
 use std::fmt;
 use std::future::Future;
@@ -37,7 +37,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 /// An owned [`Io`].
 pub type BoxedIo = Box<dyn Io>;
 
-/// Makes connections. An attempt that takes longer than one second is given up.
+/// Opens connections to nodes. An attempt times out after one second.
 ///
 /// ```no_run
 /// # use std::io;
@@ -61,11 +61,11 @@ pub trait Connector: Send + Sync + 'static {
     /// Opens a byte stream to the client API at `host:port`.
     ///
     /// # Errors
-    /// Whatever keeps the connection from being made; the client tries elsewhere and comes back.
+    /// Any connection error. The client tries other endpoints and retries this one later.
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>>;
 }
 
-/// Plain TCP, without Nagle's delay.
+/// Plain TCP with Nagle's algorithm disabled.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, TcpConnector};
@@ -95,19 +95,18 @@ pub(crate) struct Address(String);
 impl Address {
     /// Reads `http://host:port`, `https://host:port`, `host:port` or `[v6]:port`; the port defaults to 7400.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
-        let bad = |why: &str| Error::Config(format!("{text:?} is no endpoint: {why}"));
+        let bad = |why: &str| Error::Config(format!("invalid endpoint {text:?}: {why}"));
         let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
         let bare = bare.trim_end_matches('/');
-        let authority: http::uri::Authority =
-            bare.parse().map_err(|_| bad("it should read http://host:port"))?;
+        let authority: http::uri::Authority = bare.parse().map_err(|_| bad("expected http://host:port"))?;
         if authority.host().is_empty() || bare.contains('@') {
-            return Err(bad("it should read http://host:port"));
+            return Err(bad("expected http://host:port"));
         }
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") => 7400,
             rest => match rest.and_then(|rest| rest.strip_prefix(':')).map(str::parse::<u16>) {
                 Some(Ok(port)) if port > 0 => port,
-                _ => return Err(bad("the port is a number from 1 to 65535")),
+                _ => return Err(bad("the port must be 1 to 65535")),
             },
         };
         Ok(Self(format!("{}:{port}", authority.host())))
@@ -138,7 +137,7 @@ pub(crate) fn channel(
     credentials: &Credentials,
 ) -> Result<Channel, Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Error::Config(format!("{address} is no endpoint: {error}")))?
+        .map_err(|error| Error::Config(format!("invalid endpoint {address}: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -169,7 +168,7 @@ impl tower::Service<http::Uri> for Adapter {
         Box::pin(async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
                 Ok(stream) => Ok(TokioIo::new(stream?)),
-                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no connection within 1 s")),
+                Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out after 1 s")),
             }
         })
     }

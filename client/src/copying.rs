@@ -1,7 +1,7 @@
-//! Copying: what a queue keeps goes into another one, each message once.
+//! Copies the stored messages of one queue to another, exactly once.
 //!
-//! How far it got is written in the transaction that publishes the copies. So whatever ends a run, the next
-//! one goes on behind the last message that was copied.
+//! Progress is checkpointed in the transaction that publishes the copies, so an interrupted run resumes after
+//! the last copied message.
 
 use std::future::Future;
 use std::pin::pin;
@@ -31,16 +31,15 @@ const BATCHES_A_SECOND: u32 = 10;
 /// Says whether a message is one of them.
 type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 
-/// Publishes what a queue stores to another one, whoever is done with it, each message once. The queue keeps
-/// its messages.
+/// Builder that copies a queue's stored messages, acknowledged or not, to another queue exactly once. The
+/// source queue is unchanged.
 ///
-/// A copy has the key, id, headers, subject and priority of its original, and is due when that was. Its time
-/// to live begins anew. A message whose id the other queue has already is not stored again.
+/// A copy keeps the key, id, headers, subject, priority and delivery time of the original. Its TTL restarts.
+/// A message whose id already exists in the target queue is not stored again.
 ///
-/// A key of the KV says how far it is: `copy/FROM/TO`, or [`Copying::progress_key`]. The next run, of this
-/// program or another one, goes on after the last message that was copied, however the run before ended.
-/// Delete the key to copy everything again. A queue that was made anew under the name of the other one gets
-/// everything.
+/// Progress is checkpointed in the KV key `copy/FROM/TO`, or [`Copying::progress_key`]. The next run, in any
+/// process, resumes after the last copied message, however the previous run ended. Delete the key to copy
+/// everything again. Copying also restarts if the target queue was deleted and recreated.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -54,6 +53,7 @@ type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "CopyBuilder")]
 #[must_use = "nothing is copied before `run`"]
 pub struct Copying {
     core: Core,
@@ -67,7 +67,7 @@ pub struct Copying {
     copied: Copied,
 }
 
-/// What the last run of a [`Copying`] did.
+/// Statistics of the last [`Copying`] run.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -80,13 +80,13 @@ pub struct Copying {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
-    /// Messages that were published to the other queue.
+    /// Messages published to the target queue.
     pub messages: u64,
-    /// Messages whose id the other queue had.
+    /// Messages skipped because their id already existed in the target queue.
     pub duplicates: u64,
-    /// Position of the last message that was copied, by whatever run; 0: none.
+    /// Position of the last message copied by any run; 0 if none.
     pub position: u64,
-    /// Up to where runs before this one had copied; 0: there were none.
+    /// Position that earlier runs had reached; 0 if there were none.
     pub position_before: u64,
 }
 
@@ -114,62 +114,62 @@ impl Copying {
         }
     }
 
-    /// Begins at the first message that was published at this time or later. Default: at the oldest.
+    /// Starts at the first message published at or after this time. Default: the oldest message.
     pub fn since(mut self, time: SystemTime) -> Self {
         self.since = Some(time);
         self
     }
 
-    /// Copies only messages of which this is true. All are transferred and looked at here: begin late in a
-    /// long queue. Give each filter a [`Copying::progress_key`] of its own.
+    /// Copies only messages that match the predicate. Filtering runs in the client, so use [`Copying::since`]
+    /// to avoid transferring all of a long queue. Give each filter its own [`Copying::progress_key`].
     pub fn filter(mut self, is_one: impl FnMut(&StoredMessage) -> bool + Send + 'static) -> Self {
         self.is_one = Box::new(is_one);
         self
     }
 
-    /// Ends before the first message of which this is not true. Default: at the end of the queue.
+    /// Stops before the first message that does not match the predicate. Default: at the end of the queue.
     pub fn take_while(mut self, goes_on: impl FnMut(&StoredMessage) -> bool + Send + 'static) -> Self {
         self.goes_on = Box::new(goes_on);
         self
     }
 
-    /// At most so many messages a second, at least 1. Default: as fast as it goes.
+    /// Sets a rate limit in messages per second, at least 1. Default: unlimited.
     pub fn rate(mut self, messages: u32) -> Self {
         self.rate = Some(messages);
         self
     }
 
-    /// The key of the KV that says how far it is, 1 to 200 bytes. Default `copy/FROM/TO`.
+    /// Sets the KV key that stores the progress, 1 to 200 bytes. Default `copy/FROM/TO`.
     pub fn progress_key(mut self, key: impl Into<String>) -> Self {
         self.progress_key = key.into();
         self
     }
 
-    /// What the last run did, also one that failed.
+    /// Statistics of the last run, even if it failed.
     pub fn copied(&self) -> Copied {
         self.copied
     }
 
-    /// Copies until the end of what the queue stores.
+    /// Copies up to the end of the source queue.
     ///
     /// # Errors
-    /// [`Error::Config`] if both queues are the same, or the rate is 0. Reasons `UNKNOWN_QUEUE`;
-    /// `PRECONDITION_FAILED`: another run copies the same; as [`Transaction::commit`]. Nothing is copied
-    /// twice when it is run again.
+    /// [`Error::Config`] if source and target are the same or the rate is 0; [`Error::Refused`] with reason
+    /// `UNKNOWN_QUEUE`, or `PRECONDITION_FAILED` if a concurrent run uses the same progress key; the errors
+    /// of [`Transaction::commit`]. Running again never copies a message twice.
     pub async fn run(&mut self) -> Result<(), Error> {
         self.run_until(std::future::pending::<()>()).await.map(drop)
     }
 
-    /// The same, unless `stop` is over before, whatever it returns. Returns whether it came to the end.
+    /// Like [`Copying::run`], but stops early when `stop` resolves. Returns whether the copy completed.
     ///
     /// # Errors
-    /// As [`Copying::run`].
+    /// Same as [`Copying::run`].
     pub async fn run_until(&mut self, stop: impl Future) -> Result<bool, Error> {
         if self.from == self.to {
             return Err(Error::Config("a queue cannot be copied into itself".into()));
         }
         if self.rate == Some(0) {
-            return Err(Error::Config("a rate is at least 1 a second".into()));
+            return Err(Error::Config("rate must be at least 1 message per second".into()));
         }
         self.copied = Copied::default();
         let mut run = Run::open(self).await?;

@@ -1,4 +1,4 @@
-//! What the handles of a client have in common. The facade above makes them; none of them knows it.
+//! State shared by all handles of a client: the caller, the transaction session and the tracer.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Who the client says it is, with each call.
+//! Adds token or password authentication to every request.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -82,7 +82,7 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, Error> {
 
 fn header(value: &str) -> Result<MetadataValue<Ascii>, Error> {
     let mut value: MetadataValue<Ascii> =
-        value.parse().map_err(|_| Error::Config("a token is one line of ASCII".into()))?;
+        value.parse().map_err(|_| Error::Config("the token must be a single line of ASCII".into()))?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -1,9 +1,9 @@
-//! What goes wrong, but for what a consumer has in the place of a delivery.
+//! Client errors and server reason codes.
 
 use std::fmt;
 use std::time::Duration;
 
-/// What went wrong, and through [`Error::retryable`] and [`Error::action`] what to do about it.
+/// A client error. [`Error::retryable`] says whether to retry, and [`Error::action`] suggests a fix.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Reason};
@@ -20,97 +20,94 @@ use std::time::Duration;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The client was built with values that cannot work.
+    /// A configuration value is invalid.
     #[error("{0}")]
     Config(String),
-    /// No endpoint led to a leader that can commit. What was asked for did not happen.
+    /// No leader with a quorum was found. The request was not applied.
     #[error("no leader found within {}: {}", seconds(waited), each(answers))]
     NoLeader {
-        /// How long the client looked.
+        /// Time spent searching for a leader.
         waited: Duration,
-        /// What each endpoint answered last.
+        /// The last response from each endpoint.
         answers: Vec<EndpointAnswer>,
     },
-    /// The deadline passed while a leader was there. What was asked for may or may not have happened.
-    #[error("out of time after {}: {last}", seconds(waited))]
+    /// The request timed out although a leader was available. It may or may not have been applied.
+    #[error("timed out after {}: {last}", seconds(waited))]
     OutOfTime {
-        /// How long the client tried.
+        /// Time spent on the request.
         waited: Duration,
-        /// The last obstacle.
+        /// The last error before the timeout.
         last: String,
     },
-    /// The server refused the request; nothing happened.
+    /// The server rejected the request; nothing was applied.
     #[error("{0}")]
     Refused(Refusal),
-    /// The lease is no longer current: it expired, was revoked, or was settled before. What the worker did
-    /// for this message may be done again by another.
-    #[error("the lease of message {position} is no longer current: it expired, was revoked, or was settled")]
+    /// The lease expired, was revoked or was already settled. The message may be processed again.
+    #[error("stale lease for message {position}: it expired, was revoked, or was already settled")]
     StaleLease {
         /// Position of the message.
         position: u64,
     },
-    /// The stream was lost after a settle was sent, and its fate cannot be told: it took effect, or the lease
-    /// was lost.
-    #[error("whether message {position} was settled is not known: the connection was lost before the answer")]
+    /// The connection was lost after a settle was sent: either it was applied or the lease was lost.
+    #[error("connection lost before the response: message {position} may or may not have been settled")]
     SettleUnknown {
         /// Position of the message.
         position: u64,
     },
-    /// The request was sent and no answer came: a message may or may not have been stored, a change may or
-    /// may not have been made. Opening the producer session again by its name tells of messages, through
-    /// `last_seq`.
+    /// The request was sent but got no response, so it may or may not have been applied. For messages, reopen
+    /// the producer session by name and check `last_seq`.
     #[error("outcome unknown, the request may or may not have been applied: {cause}")]
     Unknown {
-        /// Why no answer came, or what an attempt after it was answered.
+        /// The reason there was no response, or the error of a later attempt.
         cause: Box<Error>,
     },
-    /// The message was not stored, since one before it was refused and the producer was to
-    /// [end with that](crate::ProducerBuilder::end_with_refusal).
-    #[error("not stored, since a message before it was refused: {cause}")]
+    /// The message was not stored, because an earlier one was rejected and
+    /// [`end_with_refusal`](crate::ProducerBuilder::end_with_refusal) is set.
+    #[error("not stored because an earlier message was rejected: {cause}")]
     Behind {
-        /// Why that was refused.
+        /// The error of the earlier message.
         cause: Box<Error>,
     },
-    /// The cluster goes on without messages that this producer has receipts for, and without all that it sent
-    /// after them: most of its members were lost for good, and one went on that did not have them.
-    #[error("the cluster lost the last {count} messages of this producer that have receipts")]
+    /// The cluster lost confirmed messages of this producer, and everything sent after them: it was recovered
+    /// from a member that did not have them, after the permanent loss of a majority.
+    #[error("the cluster lost the last {count} confirmed messages of this producer")]
     Lost {
-        /// How many.
+        /// Number of confirmed messages lost.
         count: u64,
     },
     /// A value could not be encoded; nothing was sent.
     #[error("the value cannot be encoded: {0}")]
     Encode(String),
-    /// A body could not be decoded. Its message comes again when its lease has expired; as a
-    /// [`crate::ReceiveError`] it could have been settled.
+    /// A body could not be decoded. The message is redelivered when its lease expires; to settle it instead,
+    /// handle the [`crate::ReceiveError`] before converting it.
     #[error("the body of message {position} cannot be decoded: {problem}")]
     Decode {
         /// Position of the message.
         position: u64,
-        /// What is wrong with the body.
+        /// Description of the decoding error.
         problem: String,
     },
-    /// A stored value is not of the type that it was asked for as.
-    #[error("{what} is not of the type that was asked for: {problem}")]
+    /// A stored value could not be decoded as the requested type.
+    #[error("{what} cannot be decoded as the requested type: {problem}")]
     WrongType {
-        /// Which value.
+        /// Description of the value.
         what: String,
-        /// What is wrong with it.
+        /// Description of the decoding error.
         problem: String,
     },
     /// The producer or consumer was closed or dropped.
     #[error("the {0} is closed")]
     Closed(&'static str),
-    /// A backup ended before it was complete; what the node did.
+    /// A backup ended before it was complete. Contains the node's error.
     #[error("the backup was interrupted: the node {0}")]
     Interrupted(String),
-    /// The server broke the protocol, or answered with something that this version does not know.
-    #[error("unexpected answer from the server: {0}")]
+    /// The server violated the protocol or sent a response unknown to this client version.
+    #[error("unexpected response from the server: {0}")]
     Protocol(String),
 }
 
 impl Error {
-    /// Whether the same call may succeed later without a change. False where the outcome is unknown.
+    /// Whether retrying the same call later may succeed. False if the outcome is unknown.
     pub fn retryable(&self) -> bool {
         match self {
             Self::NoLeader { .. } | Self::Interrupted(_) => true,
@@ -130,47 +127,45 @@ impl Error {
         }
     }
 
-    /// What to do about it, for people.
+    /// A human-readable suggestion for fixing the error.
     pub fn action(&self) -> String {
         match self {
-            Self::Config(_) => "correct the client's configuration".into(),
+            Self::Config(_) => "fix the client configuration".into(),
             Self::NoLeader { .. } => {
-                "check that a majority of the nodes runs and that they reach each other, then try again"
-                    .into()
+                "check that a majority of the nodes are running and can reach each other, then retry".into()
             }
-            Self::OutOfTime { .. } => "check the outcome before repeating it, or allow more time".into(),
+            Self::OutOfTime { .. } => "check the outcome before retrying, or increase the timeout".into(),
             Self::Refused(refusal) => refusal.action.clone(),
             Self::StaleLease { .. } => {
-                "expect the message to be delivered again; extend leases that work takes longer than".into()
+                "expect a redelivery; extend the lease if processing takes longer than the lease".into()
             }
             Self::SettleUnknown { .. } => {
-                "expect that the message may be delivered again; fence side effects with its token".into()
+                "the message may be redelivered; fence side effects with its lease token".into()
             }
             Self::Unknown { .. } => {
                 let first = match self.is_no_leader() {
-                    true => "check that a majority of the nodes runs and that they reach each other, then ",
+                    true => "check that a majority of the nodes are running and can reach each other, then ",
                     false => "",
                 };
                 format!(
-                    "{first}check whether it was applied before repeating it; for messages, open the producer \
-                     session again by its name and compare last_seq"
+                    "{first}check whether it was applied before retrying; for messages, reopen the producer \
+                     session by name and compare last_seq"
                 )
             }
-            Self::Behind { .. } => "correct the refused message, and send it and all behind it again".into(),
-            Self::Lost { .. } => "open a new producer, and send again what the queue does not have".into(),
-            Self::Interrupted(_) => "back up again".into(),
-            Self::Encode(_) => "correct the value".into(),
+            Self::Behind { .. } => "fix the rejected message, then resend it and all later messages".into(),
+            Self::Lost { .. } => "open a new producer and resend the messages missing from the queue".into(),
+            Self::Interrupted(_) => "retry the backup".into(),
+            Self::Encode(_) => "fix the value".into(),
             Self::Decode { .. } => {
-                "correct the consumer's type, or park such messages: they come again when their leases have expired"
-                    .into()
+                "fix the consumer's message type, or park such messages to stop their redelivery".into()
             }
-            Self::WrongType { .. } => "ask for the type that it was written as, or take its bytes".into(),
+            Self::WrongType { .. } => "request the type it was written as, or read the raw bytes".into(),
             Self::Closed(what) => format!("open a new {what}"),
-            Self::Protocol(_) => "check that client and server versions go together".into(),
+            Self::Protocol(_) => "check that the client and server versions are compatible".into(),
         }
     }
 
-    /// The server's reason, where it gave one.
+    /// The server's reason code, if any.
     pub fn reason(&self) -> Option<&Reason> {
         match self {
             Self::Refused(refusal) => Some(&refusal.reason),
@@ -180,7 +175,7 @@ impl Error {
         }
     }
 
-    /// The facts that a server gave with its refusal, by their names.
+    /// Machine-readable details of the server's error, if any.
     pub fn details(&self) -> Option<&Details> {
         match self {
             Self::Refused(refusal) => Some(&refusal.details),
@@ -197,7 +192,7 @@ impl Error {
         }
     }
 
-    /// Whether the cause is that no leader could be reached.
+    /// Whether the error was caused by failing to reach a leader.
     pub fn is_no_leader(&self) -> bool {
         match self {
             Self::NoLeader { .. } => true,
@@ -206,7 +201,7 @@ impl Error {
         }
     }
 
-    /// Whether the cause is that time ran out while a leader was there.
+    /// Whether the error was caused by a timeout while a leader was available.
     pub fn is_out_of_time(&self) -> bool {
         match self {
             Self::OutOfTime { .. } => true,
@@ -216,7 +211,7 @@ impl Error {
     }
 }
 
-/// What one endpoint said when it was asked for a leader.
+/// One endpoint's response during leader discovery.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, EndpointAnswer, Error};
@@ -231,13 +226,13 @@ impl Error {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointAnswer {
-    /// `host:port` of its client API.
+    /// The endpoint, as `host:port`.
     pub endpoint: String,
-    /// Its last answer, or why there was none.
+    /// The last response or connection error.
     pub answer: String,
 }
 
-/// A request, or a part of one, that the server refused.
+/// The server's error for a rejected request or part of a request.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -250,22 +245,22 @@ pub struct EndpointAnswer {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Stable name of the reason.
+    /// Stable error code.
     pub reason: Reason,
-    /// What happened and why, for people.
+    /// Human-readable description of the error.
     pub message: String,
-    /// What to do about it.
+    /// Suggested fix.
     pub action: String,
-    /// Whether the same request may succeed later without a change.
+    /// Whether retrying the same request later may succeed.
     pub retry: bool,
-    /// The facts of the message by their names, such as `field`, `queue`, `limit` and `found`:
-    /// docs/protocol.md says which reason has which.
+    /// Machine-readable details, such as `field`, `queue`, `limit` and `found`. docs/protocol.md lists the
+    /// keys for each reason.
     pub details: Details,
-    /// With [`Reason::PreconditionFailed`]: what the transaction needed, and is not the case.
+    /// With [`Reason::PreconditionFailed`], the transaction's failed precondition.
     pub unmet: Option<Unmet>,
 }
 
-/// Facts of a refusal by their names, in the order of these.
+/// Key-value details of a server error, sorted by key.
 ///
 /// ```
 /// # use quorate_client::Details;
@@ -277,13 +272,13 @@ pub struct Refusal {
 pub struct Details(Box<[(String, String)]>);
 
 impl Details {
-    /// The fact of this name.
+    /// Returns the value for a key.
     pub fn get(&self, name: &str) -> Option<&str> {
         let at = self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok()?;
         Some(&self.0[at].1)
     }
 
-    /// All of them.
+    /// Iterates over all key-value pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -306,7 +301,7 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Details {
     }
 }
 
-/// What a transaction needed, and is not the case.
+/// The failed precondition of a transaction.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Refusal, Unmet};
@@ -321,28 +316,29 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Details {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "FailedPrecondition")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unmet {
-    /// A requirement.
+    /// A requirement was not met.
     Require {
-        /// Its number in the order in which requirements were added, counted from 0.
+        /// Zero-based index of the requirement, in the order added.
         nth: usize,
-        /// What is the case: the version of the key, the last position of the queue, the length of the
-        /// subscription, or the position of the message that is not leased.
+        /// The actual value: the key's version, the queue's last position, the subscription's length, or the
+        /// position of the message that is not leased.
         found: u64,
     },
-    /// A lease that was to be settled is not current.
+    /// A lease to be settled is stale.
     Lease {
-        /// Its number in the order in which leases were added, counted from 0.
+        /// Zero-based index of the lease, in the order added.
         nth: usize,
         /// Position of the message.
         position: u64,
     },
-    /// A message that was to be taken is not parked.
+    /// A message passed to `take_parked` is not parked.
     Parked {
-        /// Its number in the order in which those were added, counted from 0.
+        /// Zero-based index of the `take_parked` operation, in the order added.
         nth: usize,
-        /// Its position.
+        /// Position of the message.
         position: u64,
     },
 }
@@ -355,17 +351,17 @@ impl fmt::Display for Refusal {
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
-        /// Why a server refused, by its stable name on the wire.
+        /// Stable error code returned by the server.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[non_exhaustive]
         pub enum Reason {
             $($(#[$doc])* $variant,)*
-            /// A reason that this version of the client does not know.
+            /// A code unknown to this client version.
             Other(String),
         }
 
         impl Reason {
-            /// The name on the wire.
+            /// The code as sent by the server, such as `UNKNOWN_QUEUE`.
             pub fn as_str(&self) -> &str {
                 match self {
                     $(Self::$variant => $text,)*
@@ -373,7 +369,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// Reads the name on the wire.
+            /// Parses a code sent by the server.
             pub fn from_wire(text: &str) -> Self {
                 match text {
                     $($text => Self::$variant,)*
@@ -385,91 +381,91 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// The node does not lead; another one does, or an election is on.
+    /// The node is not the leader; another node is, or an election is in progress.
     NotLeader = "NOT_LEADER",
-    /// No majority answers.
+    /// A majority of nodes is unreachable.
     NoQuorum = "NO_QUORUM",
-    /// The leader was lost after it took the request.
+    /// The leader was lost after accepting the request, so the outcome is unknown.
     Unknown = "UNKNOWN",
     /// No such namespace.
     UnknownNamespace = "UNKNOWN_NAMESPACE",
-    /// There is a namespace of that name.
+    /// A namespace with that name already exists.
     NamespaceExists = "NAMESPACE_EXISTS",
     /// The namespace still has queues or keys.
     NamespaceInUse = "NAMESPACE_IN_USE",
-    /// A quota of the namespace is reached.
+    /// A namespace quota has been reached.
     QuotaReached = "QUOTA_REACHED",
     /// No such queue.
     UnknownQueue = "UNKNOWN_QUEUE",
     /// No such subscription.
     UnknownSubscription = "UNKNOWN_SUBSCRIPTION",
-    /// A queue of that name exists with other settings.
+    /// A queue with that name exists with different settings.
     QueueExists = "QUEUE_EXISTS",
-    /// A subscription of that name exists with other settings.
+    /// A subscription with that name exists with different settings.
     SubscriptionExists = "SUBSCRIPTION_EXISTS",
-    /// The settings were changed since they were read.
+    /// The settings have changed since the given revision.
     RevisionChanged = "REVISION_CHANGED",
-    /// A queue has at least one subscription.
+    /// A queue's last subscription cannot be deleted.
     LastSubscription = "LAST_SUBSCRIPTION",
-    /// The position is outside what the queue stores.
+    /// The position is outside the queue's stored range.
     OutOfRange = "OUT_OF_RANGE",
-    /// A limit of the queue's settings is reached.
+    /// The queue has reached a configured limit.
     QueueFull = "QUEUE_FULL",
     /// No queue has a route for the subject.
     Unroutable = "UNROUTABLE",
-    /// A transaction needs what is not the case.
+    /// A transaction's precondition failed.
     PreconditionFailed = "PRECONDITION_FAILED",
     /// No subscription has that message.
     UnknownMessage = "UNKNOWN_MESSAGE",
-    /// The message is due already.
+    /// The message is already due.
     NotDelayed = "NOT_DELAYED",
-    /// A field is out of its range.
+    /// A request field is invalid.
     Invalid = "INVALID",
-    /// A limit is reached.
+    /// A server limit has been reached.
     LimitReached = "LIMIT_REACHED",
     /// The producer session expired or was closed.
     UnknownProducer = "UNKNOWN_PRODUCER",
-    /// Somebody opened the producer session again.
+    /// The producer session was reopened, which fenced this producer.
     ProducerFenced = "PRODUCER_FENCED",
-    /// A batch before this one is missing or was refused.
+    /// An earlier batch is missing or was rejected.
     SequenceGap = "SEQUENCE_GAP",
-    /// A receipt was asked for that the producer had said it has.
+    /// The producer requested a receipt that it had already confirmed.
     ReceiptForgotten = "RECEIPT_FORGOTTEN",
     /// The consumer session ended.
     UnknownConsumer = "UNKNOWN_CONSUMER",
-    /// The consumer session was attached again.
+    /// The consumer session was attached on another stream, which fenced this one.
     ConsumerFenced = "CONSUMER_FENCED",
-    /// The lease is not current.
+    /// The lease expired, was revoked or was already settled.
     StaleLease = "STALE_LEASE",
     /// The message was never leased under this token.
     NeverLeased = "NEVER_LEASED",
-    /// The disk's quota is used up.
+    /// The cluster is out of disk space.
     NoSpace = "NO_SPACE",
-    /// The call does not say who asks, or not in a way that holds.
+    /// Authentication is required, or the credentials are invalid.
     Unauthenticated = "UNAUTHENTICATED",
-    /// The user may not do that; the details say which permission is missing.
+    /// The user lacks a permission, which the details name.
     PermissionDenied = "PERMISSION_DENIED",
-    /// The user was changed while it asked.
+    /// The user's credentials or permissions changed during the request.
     AccessChanged = "ACCESS_CHANGED",
     /// No such user, or no such token.
     UnknownUser = "UNKNOWN_USER",
-    /// There is a user of that name.
+    /// A user with that name already exists.
     UserExists = "USER_EXISTS",
-    /// Nobody would be left who may do everything.
+    /// The change would leave the cluster without an administrator.
     LastAdmin = "LAST_ADMIN",
-    /// The server has more work than it can take.
+    /// The server is overloaded.
     Overloaded = "OVERLOADED",
     /// No such member.
     UnknownMember = "UNKNOWN_MEMBER",
-    /// The cluster would stand still without the member.
+    /// Removing the member would lose the quorum.
     QuorumAtRisk = "QUORUM_AT_RISK",
-    /// A member's program does not read the version that is to be active, or the member does not say so.
+    /// A member does not support the requested data format version, or has not confirmed that it does.
     VersionNotRead = "VERSION_NOT_READ",
-    /// The member cannot lead, or cannot be told.
+    /// The member is unreachable or not eligible for the operation.
     MemberUnfit = "MEMBER_UNFIT",
-    /// The node is about to stop.
+    /// The node is shutting down.
     ShuttingDown = "SHUTTING_DOWN",
-    /// A fault of the node; its log says more.
+    /// An internal server error; see the node's log.
     Internal = "INTERNAL",
 }
 
@@ -488,7 +484,7 @@ fn seconds(duration: &Duration) -> String {
 
 fn each(answers: &[EndpointAnswer]) -> String {
     if answers.is_empty() {
-        return "no endpoint was asked in time".into();
+        return "no endpoint responded before the timeout".into();
     }
     let all: Vec<String> = answers.iter().map(|a| format!("{} {}", a.endpoint, a.answer)).collect();
     all.join("; ")

@@ -1,4 +1,4 @@
-//! The end of an actor's channel.
+//! Closes and drains an actor's command channel without losing commands.
 
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::coop::unconstrained;

@@ -1,4 +1,4 @@
-//! The KV of a namespace.
+//! Reads and watches a namespace's key-value store.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::error::Error;
 /// again.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
-/// Small values that [transactions](crate::Transaction) write, by keys of the namespace. Reads are
-/// linearizable.
+/// The namespace's key-value store, which holds small values written by [transactions](crate::Transaction).
+/// Reads are linearizable.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -31,7 +31,7 @@ pub struct Kv {
     calls: Caller,
 }
 
-/// A key that is there, with its value.
+/// A key with its value and version.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -46,15 +46,15 @@ pub struct Kv {
 pub struct KvEntry {
     /// The key.
     pub key: String,
-    /// Grows with every write in the namespace: for [`crate::Transaction::require_version`].
+    /// Increases with every write in the namespace. Pass it to [`crate::Transaction::require_version`].
     pub version: u64,
     /// The value.
     pub value: Bytes,
-    /// When the key will be absent, in milliseconds since 1970 by the cluster's clock; 0: never.
+    /// Expiry time, in Unix milliseconds (cluster clock); 0 means never.
     pub expires_ms: u64,
 }
 
-/// Keys as they were at one moment.
+/// A consistent snapshot of several keys.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -68,14 +68,14 @@ pub struct KvEntry {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Those that are there.
+    /// Entries of the keys that exist.
     pub entries: Vec<KvEntry>,
-    /// The moment: after this entry of the log.
+    /// Raft log index of the state that this snapshot reflects.
     pub applied_index: u64,
 }
 
 impl KvEntry {
-    /// The value, from JSON.
+    /// Decodes the value as JSON.
     ///
     /// # Errors
     /// [`Error::WrongType`].
@@ -88,7 +88,7 @@ impl KvEntry {
 }
 
 impl Snapshot {
-    /// The entry of a key, if it is there.
+    /// Returns the entry for a key, if it exists.
     pub fn get(&self, key: &str) -> Option<&KvEntry> {
         self.entries.iter().find(|entry| entry.key == key)
     }
@@ -99,18 +99,18 @@ impl Kv {
         Self { calls }
     }
 
-    /// A key, if it is there.
+    /// Reads a key; `None` if it does not exist.
     ///
     /// # Errors
-    /// Reason `INVALID` for what cannot be a key; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `INVALID` if the key is invalid; [`Error::NoLeader`].
     pub async fn get(&self, key: &str) -> Result<Option<KvEntry>, Error> {
         Ok(self.get_all(&[key]).await?.entries.pop())
     }
 
-    /// Those of the keys that are there, at most 256, as they are at one moment.
+    /// Reads up to 256 keys from one consistent snapshot. Absent keys are omitted.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// Same as [`Kv::get`].
     pub async fn get_all(&self, keys: &[&str]) -> Result<Snapshot, Error> {
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
         let request = v1::GetKvRequest { namespace: self.calls.namespace(), keys };
@@ -119,11 +119,11 @@ impl Kv {
         Ok(Snapshot { entries, applied_index: response.applied_index })
     }
 
-    /// The keys that begin with `prefix` and come after `after`, in the order of their bytes, at most 1000;
-    /// and whether there are more.
+    /// Lists up to 1000 keys that start with `prefix` and sort after `after`, in byte order. Also returns
+    /// whether more follow.
     ///
     /// # Errors
-    /// Reason `INVALID`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `INVALID`; [`Error::NoLeader`].
     pub async fn list(&self, prefix: &str, after: &str) -> Result<(Vec<KvEntry>, bool), Error> {
         let request = v1::ListKvRequest {
             namespace: self.calls.namespace(),
@@ -135,9 +135,8 @@ impl Kv {
         Ok((response.entries.into_iter().map(entry).collect(), response.more))
     }
 
-    /// Waits until what is there is as it is wanted, at most so long; `None` is an absent key. Returns what
-    /// is there then, wanted or not. Versions that are written faster than they can be told may be passed
-    /// over.
+    /// Waits up to `at_most` for the key's entry to satisfy `wanted`; `None` represents an absent key. On
+    /// timeout, returns the current entry even if it does not match. Rapid updates may skip versions.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -150,7 +149,7 @@ impl Kv {
     /// ```
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// Same as [`Kv::get`].
     pub async fn wait_until(
         &self,
         key: &str,
@@ -166,11 +165,11 @@ impl Kv {
         Ok(seen)
     }
 
-    /// Waits until the key has another version than this (0: until it is there), at most so long. Returns
-    /// what is there then.
+    /// Waits up to `at_most` for the key's version to differ from `version`; 0 waits for the key to exist.
+    /// Returns the current entry.
     ///
     /// # Errors
-    /// As [`Kv::get`].
+    /// Same as [`Kv::get`].
     pub async fn wait(&self, key: &str, version: u64, at_most: Duration) -> Result<Option<KvEntry>, Error> {
         let end = Instant::now() + at_most;
         loop {

@@ -1,7 +1,7 @@
-//! The typed client of Quorate, a Raft-replicated queue cluster.
+//! Typed Rust client for Quorate, a Raft-replicated message broker.
 //!
-//! Name any nodes of the cluster: the client finds the leader, follows it when it moves, and repeats what had
-//! no answer without storing or losing anything twice.
+//! Give the client any nodes of the cluster. It discovers the leader, follows leader changes, and retries
+//! unanswered requests without duplicating or losing messages.
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -32,9 +32,9 @@
 //! # }
 //! ```
 //!
-//! Most programs that receive are workers: a handler for each message, many at once, in order where there is
-//! one. What it returns settles the message, and a [`Transaction`] happens with the acknowledgement, or not
-//! at all.
+//! Most consumers are best written as a [`Worker`], which runs a handler for each message, concurrently but
+//! within the subscription's ordering. The handler's return value settles the message. A returned
+//! [`Transaction`] commits atomically with the acknowledgement.
 //!
 //! ```no_run
 //! # use quorate_client::{Client, Error, Job, Transaction};
@@ -50,9 +50,9 @@
 //! # }
 //! ```
 //!
-//! A producer's session survives the loss of its stream and of the leader; see [`Producer`] for what happens
-//! when time runs out. A consumer's session does too: it gets its unsettled leases again, and what the
-//! application still holds is not shown twice; see [`Consumer`].
+//! Producer and consumer sessions survive disconnects and leader changes. See [`Producer`] for the behaviour
+//! on timeout. A [`Consumer`] resumes its unsettled leases, and messages that the application still holds are
+//! not delivered twice.
 #![warn(missing_docs)]
 // These pages are for others: none of them points to what is private.
 #![deny(rustdoc::private_intra_doc_links)]

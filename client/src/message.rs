@@ -1,4 +1,4 @@
-//! What a producer hands in.
+//! Outgoing messages, their metadata and their wire encoding.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_proto::v1;
 
-/// A message on its way in. Limits: id and subject 256 bytes, key 1 KiB, 64 headers of 64 KiB together, body
+/// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64 KiB, body
 /// 16 MiB.
 ///
 /// ```no_run
@@ -24,13 +24,13 @@ use quorate_proto::v1;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message<T> {
-    /// The body, before it is encoded.
+    /// The body, before encoding.
     pub value: T,
-    /// Everything else.
+    /// Id, key, headers and other metadata.
     pub meta: Meta,
 }
 
-/// What a message carries beside its body.
+/// Message metadata: everything except the body.
 ///
 /// ```no_run
 /// # use quorate_client::{Delivery, Error};
@@ -43,53 +43,55 @@ pub struct Message<T> {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// Name of the message, chosen by the producer; empty means none.
+    /// Deduplication id, chosen by the producer; empty means none.
     pub id: String,
-    /// Messages of one key belong together; empty means none.
+    /// Key that groups related messages, for per-key ordering and retention; empty means none.
     pub key: Bytes,
-    /// Such as "orders.eu.created"; empty means none.
+    /// Subject for routing and filtering, such as "orders.eu.created"; empty means none.
     pub subject: String,
-    /// Names and values, in order.
+    /// Header names and values, in order.
     pub headers: Vec<(String, Bytes)>,
-    /// How long after it was published the message is due; in whole milliseconds, at most 10 years.
+    /// Delay between publishing and delivery, with millisecond precision; at most 10 years.
     pub delay: Option<Duration>,
-    /// When the message is due, by the cluster's clock; in whole milliseconds. Not together with `delay`.
+    /// Earliest delivery time by the cluster clock, with millisecond precision. Cannot be combined with
+    /// `delay`.
     pub deliver_at: Option<SystemTime>,
-    /// How long after it was due the message expires; in whole milliseconds, at most 10 years. `None`: when
-    /// its queue says.
+    /// Time to live, counted from when the message becomes due, with millisecond precision; at most 10 years.
+    /// `None` uses the queue's TTL.
     pub ttl: Option<Duration>,
-    /// 0 to 9; 9 goes first. Above 0 only in queues that have priorities.
+    /// Priority from 0 to 9 (highest). Must be 0 unless the queue has priorities enabled.
     pub priority: u8,
 }
 
 impl Meta {
-    /// The value of the first header of this name.
+    /// Returns the value of the first header with this name.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| &value[..])
     }
 }
 
 impl<T> Message<T> {
-    /// A message with this body and nothing else.
+    /// Creates a message with this body and no metadata.
     pub fn new(value: T) -> Self {
         Self { value, meta: Meta::default() }
     }
 
-    /// Names the message.
+    /// Sets the deduplication id. While the queue has an unfinished message with this id, another is not
+    /// stored.
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.meta.id = id.into();
         self
     }
 
-    /// Sets its key.
+    /// Sets the key.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.meta.key = key.into();
         self
     }
 
-    /// Sets its subject.
+    /// Sets the subject.
     #[must_use]
     pub fn subject(mut self, subject: impl Into<String>) -> Self {
         self.meta.subject = subject.into();
@@ -103,28 +105,29 @@ impl<T> Message<T> {
         self
     }
 
-    /// It is handed out so long after it was published, and not before.
+    /// Delays delivery by this duration after publishing.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
         self.meta.delay = Some(delay);
         self
     }
 
-    /// It is handed out at this time, and not before.
+    /// Delays delivery until this time.
     #[must_use]
     pub fn deliver_at(mut self, time: SystemTime) -> Self {
         self.meta.deliver_at = Some(time);
         self
     }
 
-    /// It expires so long after it was due, unless a consumer holds it then.
+    /// Sets the time to live, counted from when the message becomes due. A message does not expire while it
+    /// is leased.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.meta.ttl = Some(ttl);
         self
     }
 
-    /// 0 to 9; 9 goes first.
+    /// Sets the priority, from 0 to 9 (highest).
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.meta.priority = priority;
@@ -147,14 +150,14 @@ impl<T> From<T> for Message<T> {
     }
 }
 
-/// Text for a queue of [`String`]s.
+/// Converts a string slice for a queue of [`String`]s.
 impl From<&str> for Message<String> {
     fn from(text: &str) -> Self {
         Self::new(text.to_owned())
     }
 }
 
-/// The same, with everything else that the message has.
+/// Converts the body to a [`String`] and keeps the metadata.
 impl From<Message<&str>> for Message<String> {
     fn from(Message { value, meta }: Message<&str>) -> Self {
         Self { value: value.to_owned(), meta }

@@ -1,4 +1,4 @@
-//! Moving parked messages: each is published to another queue and taken out of its subscription in one step.
+//! Moves parked messages: each is atomically published to another queue and removed from its subscription.
 
 use bytes::Bytes;
 use quorate_terms::limits::FORWARD_HEADER_PREFIX;
@@ -16,13 +16,13 @@ const BATCH_MESSAGES: usize = 100;
 /// A transaction is full with so many bytes of bodies. One message may have more.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Moves parked messages to another queue, such as one that people look through. Each is published there and
-/// taken out of its subscription in one transaction: it is in one place, whatever happens.
+/// Builder that moves parked messages to another queue, such as a dead-letter queue for review. Each message
+/// is published and removed from its subscription in one transaction, so it is never lost or duplicated.
 ///
-/// The message arrives with its key, subject, headers and content type, and is due at once. Headers tell
-/// where it was and why it failed, as those of a copy that a forward rule publishes
-/// ([`Forward`](crate::Forward)); `forwarded-on` is `moved`. What a message held up in its queue goes on:
-/// also what was parked with its key, which is not moved.
+/// The message keeps its key, subject, headers and content type, and is due immediately. Its origin and
+/// failure reason are added in the same headers as for a [`Forward`](crate::Forward) rule, with
+/// `forwarded-on` set to `moved`. Messages that it blocked, including those parked with its key, are not
+/// moved and become deliverable.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};
@@ -52,39 +52,40 @@ impl Moving {
         Self { core, from, subscription: String::new(), to, which: Selector::default(), body: None, moved: 0 }
     }
 
-    /// The subscription in which they are parked. Default `default`.
+    /// Sets the subscription whose parked messages are moved. Default `default`.
     pub fn subscription(mut self, name: impl Into<String>) -> Self {
         self.subscription = name.into();
         self
     }
 
-    /// Only messages that match. Default: all that are parked.
+    /// Moves only messages that match the selector. Default: all parked messages.
     pub fn which(mut self, which: Selector) -> Self {
         self.which = which;
         self
     }
 
-    /// Only the message at this position, with this body instead of its own.
+    /// Moves only the message at this position and replaces its body.
     pub fn corrected(mut self, position: u64, body: impl Into<Bytes>) -> Self {
         self.which = Selector { from_position: position, to_position: position, ..Selector::default() };
         self.body = Some(body.into());
         self
     }
 
-    /// How many messages the last run moved, also one that failed.
+    /// Number of messages that the last run moved, even if it failed.
     pub fn moved(&self) -> u64 {
         self.moved
     }
 
-    /// Moves what is parked, in the order of the positions. A message that somebody redrives or discards
-    /// meanwhile is left alone.
+    /// Moves the parked messages in position order. Messages that are redriven or discarded concurrently are
+    /// skipped.
     ///
     /// # Errors
-    /// [`Error::Config`] if a message is to go to its own queue with its own body: redrive it. Reasons
-    /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`; as [`Transaction::commit`]. What was not moved stays parked.
+    /// [`Error::Config`] if source and target are the same and the body is unchanged (redrive instead);
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; the errors of
+    /// [`Transaction::commit`]. Messages that were not moved stay parked.
     pub async fn run(&mut self) -> Result<(), Error> {
         if self.from == self.to && self.body.is_none() {
-            return Err(Error::Config("a message goes to another queue, or gets another body".into()));
+            return Err(Error::Config("moving to the same queue requires a corrected body".into()));
         }
         self.moved = 0;
         let queues = Queues::new(self.core.calls.clone());

@@ -1,11 +1,11 @@
-//! Namespaces, and what each may have.
+//! Namespace administration and quotas.
 
 use quorate_proto::v1;
 
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// What a namespace may have. 0 of something: as much as there may be in any.
+/// Quotas of a namespace. 0 means no quota beyond the limits that apply to every namespace.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Quotas};
@@ -16,21 +16,21 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Quotas {
-    /// Queues.
+    /// Maximum number of queues.
     pub queues: u64,
-    /// Subscriptions of all its queues together.
+    /// Maximum number of subscriptions across all queues.
     pub subscriptions: u64,
-    /// Consumer sessions.
+    /// Maximum number of consumer sessions.
     pub consumers: u64,
-    /// What is stored, in bytes: messages, and keys and values of the KV.
+    /// Maximum stored bytes: messages plus KV keys and values.
     pub bytes: u64,
-    /// Messages that are published in a second. Producers are slowed down to that.
+    /// Publish rate limit, in messages per second. Faster producers are throttled.
     pub messages_per_second: u64,
-    /// Connections on which producers or consumers are open.
+    /// Maximum number of connections with an open producer or consumer.
     pub connections: u64,
 }
 
-/// A namespace with what it has.
+/// A namespace with its quotas and current usage.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -43,28 +43,27 @@ pub struct Quotas {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
-    /// Its name.
+    /// Namespace name.
     pub name: String,
-    /// Grows with every change of its quotas.
+    /// Revision of the quotas, which increases with every change.
     pub revision: u64,
-    /// What it may have.
+    /// Configured quotas.
     pub quotas: Quotas,
-    /// Queues.
+    /// Number of queues.
     pub queues: u64,
-    /// Subscriptions of all its queues.
+    /// Number of subscriptions across all queues.
     pub subscriptions: u64,
-    /// Consumer sessions.
+    /// Number of consumer sessions.
     pub consumers: u64,
-    /// Producer sessions.
+    /// Number of producer sessions.
     pub producers: u64,
-    /// Keys in its KV.
+    /// Number of keys in the KV store.
     pub keys: u64,
-    /// What is stored, in bytes. Messages of deleted queues count until they are swept.
+    /// Stored bytes, including deleted queues until they are garbage-collected.
     pub bytes: u64,
 }
 
-/// Administration of namespaces. Which one a client works in is said when it is built:
-/// [`crate::ClientBuilder::namespace`].
+/// Manages namespaces. To select the namespace that a client uses, see [`crate::ClientBuilder::namespace`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Quotas};
@@ -89,36 +88,36 @@ impl Namespaces {
     /// Creates a namespace.
     ///
     /// # Errors
-    /// Reasons `NAMESPACE_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `NAMESPACE_EXISTS`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, quotas: Quotas) -> Result<(), Error> {
         let request = v1::CreateNamespaceRequest { name: name.to_owned(), quotas: Some(to_wire(quotas)) };
         self.calls.change(request).await.map(drop)
     }
 
-    /// Replaces the quotas of a namespace, if its revision is still this one; `None`: whatever it is. Returns
-    /// the new one. What there is beyond a lower quota stays.
+    /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check. Returns the
+    /// new revision. Lowering a quota does not remove existing resources.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_NAMESPACE`, `REVISION_CHANGED`, `PERMISSION_DENIED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `REVISION_CHANGED` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn update(&self, name: &str, quotas: Quotas, revision: Option<u64>) -> Result<u64, Error> {
         let (name, revision) = (name.to_owned(), revision.unwrap_or(0));
         let request = v1::UpdateNamespaceRequest { name, quotas: Some(to_wire(quotas)), revision };
         Ok(self.calls.change(request).await?.revision)
     }
 
-    /// Deletes a namespace that has no queues and no keys. `default` stays.
+    /// Deletes a namespace that has no queues and no keys. `default` cannot be deleted.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_NAMESPACE`, `NAMESPACE_IN_USE`, `INVALID`, `PERMISSION_DENIED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`, `NAMESPACE_IN_USE`, `INVALID` or
+    /// `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteNamespaceRequest { name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// The namespaces by name in which this client's user may do something.
+    /// Lists the namespaces in which the authenticated user has a permission, sorted by name.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
@@ -134,10 +133,10 @@ impl Namespaces {
         }
     }
 
-    /// One namespace.
+    /// Returns a namespace with its quotas and usage.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_NAMESPACE`, `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<Namespace, Error> {
         let shown = self.calls.read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
         Ok(namespace_in(shown.namespace.unwrap_or_default()))

@@ -1,4 +1,4 @@
-//! A queue: where producers and consumers of one type come from.
+//! Typed queue handle that creates producers, consumers and workers.
 
 use std::marker::PhantomData;
 
@@ -13,8 +13,8 @@ use crate::producer::ProducerBuilder;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
 
-/// A queue of values of type `T`, encoded by `C`. Cheap to clone. Making one asks nobody whether the queue
-/// exists.
+/// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle does not
+/// check that the queue exists.
 ///
 /// ```no_run
 /// # use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub struct Queue<T, C> {
     of: PhantomData<fn() -> T>,
 }
 
-/// A queue of bodies as they are.
+/// A queue handle for raw byte bodies.
 pub type RawQueue = Queue<Bytes, Raw>;
 
 impl<T, C: Clone> Queue<T, C> {
@@ -88,7 +88,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
 }
 
 impl Transaction {
-    /// Publishes a message to a queue, with everything that a message may have: a key, a delay, an id.
+    /// Publishes a message to a queue. All metadata is supported, including key, delay and id.
     pub fn publish<T, C: Codec<T>>(self, queue: &Queue<T, C>, message: impl Into<Message<T>>) -> Self {
         let message = message.into();
         let body = queue.codec.encode(&message.value).map_err(Error::Encode);

@@ -1,4 +1,4 @@
-//! Creating, listing and looking into queues.
+//! Queue administration and inspection.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ use crate::reader::Reader;
 use crate::select::{Selector, Start};
 use crate::settings::{NewQueue, QueueSettings};
 
-/// What to look at with [`Queues::peek`].
+/// Options for [`Queues::peek`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, MessageState, Peek};
@@ -28,17 +28,17 @@ use crate::settings::{NewQueue, QueueSettings};
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peek {
-    /// Empty means `default`.
+    /// Subscription to inspect; empty means `default`.
     pub subscription: String,
-    /// The first position; 0 means the oldest.
+    /// Position to start from; 0 means the oldest.
     pub from_position: u64,
-    /// At most 1000; 0 means 20.
+    /// Maximum number of messages, at most 1000; 0 means 20.
     pub count: u32,
-    /// Only messages in this state; `None` means all that are not done.
+    /// Returns only messages in this state; `None` means all unfinished messages.
     pub state: Option<MessageState>,
 }
 
-/// Names a message of a queue: `7.into()`, `"invoice-7".into()`.
+/// A message reference, by position or id: `7.into()`, `"invoice-7".into()`.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -49,11 +49,12 @@ pub struct Peek {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "MessageRef")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Which {
-    /// By its position.
+    /// The message's position.
     At(u64),
-    /// By its id, which is unique in the queue.
+    /// The message's id, which is unique in the queue.
     Id(String),
 }
 
@@ -79,7 +80,7 @@ impl From<&str> for Which {
     }
 }
 
-/// Administration of the queues of one namespace. Reads are linearizable.
+/// Manages the queues of one namespace. Reads are linearizable.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -104,12 +105,12 @@ impl Queues {
         Self { calls }
     }
 
-    /// Creates a queue; the answer's `created` is false if the same queue was there already, be it from an
-    /// attempt of this call whose answer was lost.
+    /// Creates a queue. Idempotent: `created` is false if an identical queue exists, including one created by
+    /// an earlier attempt of this call whose response was lost.
     ///
     /// # Errors
-    /// Reasons `INVALID`, `QUEUE_EXISTS` (with other settings), `LIMIT_REACHED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `INVALID`, `QUEUE_EXISTS` (with different settings) or `LIMIT_REACHED`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, new: impl Into<NewQueue>) -> Result<CreatedQueue, Error> {
         let NewQueue { settings, default_subscription } = new.into();
         let request = v1::CreateQueueRequest {
@@ -121,10 +122,10 @@ impl Queues {
         CreatedQueue::from_wire(self.calls.change(request).await?)
     }
 
-    /// All queues, in the order of their names, with their figures.
+    /// Lists all queues with their statistics, sorted by name.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<QueueInfo>, Error> {
         let deadline = self.calls.deadline();
         let mut queues: Vec<QueueInfo> = Vec::new();
@@ -141,28 +142,28 @@ impl Queues {
         }
     }
 
-    /// One queue, its settings and its figures.
+    /// Returns a queue with its settings and statistics.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<QueueInfo, Error> {
         let request = v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
         let shown = self.calls.read(request).await?;
         QueueInfo::expected(shown.queue, shown.applied_index)
     }
 
-    /// Deletes a queue and what it holds.
+    /// Deletes a queue and all its messages.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`], with the reason `UNKNOWN_QUEUE` if
-    /// the queue is gone and an attempt of this call may have deleted it.
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`], with reason
+    /// `UNKNOWN_QUEUE` if an earlier attempt of this call may have deleted the queue.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// Replaces a queue's own settings, all of them, if `revision` is the one that [`Queues::show`] showed,
-    /// or 0. Returns the new one. Those of its subscription `default` are changed by
+    /// Replaces all queue-level settings if `revision` matches the current one from [`Queues::show`]; 0 skips
+    /// the check. Returns the new revision. To change the `default` subscription, use
     /// [`crate::Subscriptions::update`].
     ///
     /// ```no_run
@@ -176,7 +177,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `INVALID`, `REVISION_CHANGED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID` or `REVISION_CHANGED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`].
     pub async fn update(&self, name: &str, settings: &QueueSettings, revision: u64) -> Result<u64, Error> {
         let request = v1::UpdateQueueRequest {
             namespace: self.calls.namespace(),
@@ -187,28 +189,28 @@ impl Queues {
         Ok(self.calls.change(request).await?.revision)
     }
 
-    /// In every subscription, whatever no consumer holds is done.
+    /// Removes all messages that are not currently leased from every subscription.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn purge(&self, name: &str) -> Result<(), Error> {
         let request = v1::PurgeQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// Takes a message that is not due yet out of a queue.
+    /// Cancels a delayed message that is not due yet.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE`, `NOT_DELAYED` (it is due by now); [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` or `NOT_DELAYED` (the message is
+    /// already due); [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn cancel(&self, queue: &str, message: impl Into<Which>) -> Result<(), Error> {
         self.change_time(queue, message.into(), 0).await
     }
 
-    /// Has a message that is not due yet fall due at another time, by the cluster's clock.
+    /// Changes the delivery time (cluster clock) of a delayed message that is not due yet.
     ///
     /// # Errors
-    /// As [`Queues::cancel`].
+    /// Same as [`Queues::cancel`].
     pub async fn reschedule(
         &self,
         queue: &str,
@@ -232,10 +234,11 @@ impl Queues {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Looks at messages without leasing them, in the order of their positions.
+    /// Returns messages in position order without leasing them.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
+    /// [`Error::NoLeader`].
     pub async fn peek(&self, queue: &str, what: &Peek) -> Result<Peeked, Error> {
         let request = v1::PeekRequest {
             namespace: self.calls.namespace(),
@@ -248,11 +251,11 @@ impl Queues {
         Ok(Peeked::from_wire(self.calls.read(request).await?))
     }
 
-    /// A page of the parked messages that match a selector, from a position on: 0 for the first page, then
-    /// [`Peeked::next_position`] of the one before, until that is 0.
+    /// Returns one page of the parked messages that match a selector. Pass 0 as `from_position` for the first
+    /// page, then [`Peeked::next_position`] until it is 0.
     ///
     /// # Errors
-    /// As [`Queues::peek`].
+    /// Same as [`Queues::peek`].
     pub async fn parked(
         &self,
         queue: &str,
@@ -271,8 +274,8 @@ impl Queues {
         Ok(page)
     }
 
-    /// What became of a message, in the order in which it happened: who published it, who had it, how it was
-    /// settled. The queue keeps that if [`crate::QueueSettings::trace_bytes`] is set.
+    /// Returns a message's history in chronological order: who published it, who leased it and how it was
+    /// settled. Requires [`crate::QueueSettings::trace_bytes`].
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
@@ -285,8 +288,8 @@ impl Queues {
     /// ```
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` (it was never published), `INVALID` (the queue keeps no
-    /// trace); [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` (never published) or `INVALID`
+    /// (tracing is disabled); [`Error::NoLeader`].
     pub async fn trace(&self, queue: &str, position: u64) -> Result<Vec<MessageEvent>, Error> {
         let deadline = self.calls.deadline();
         let (mut events, mut from) = (Vec::new(), 0);
@@ -302,16 +305,16 @@ impl Queues {
         }
     }
 
-    /// Reads what a queue stores like a log, from a start on, whoever is done with it: at most `count`
-    /// messages, 0 meaning all. With `follow` it waits at the end for new ones.
+    /// Reads a queue's stored messages like a log, regardless of acknowledgements. Returns at most `count`
+    /// messages from `start`; 0 means no limit. With `follow`, waits for new messages at the end.
     pub fn read(&self, queue: &str, start: Start, count: u64, follow: bool) -> Reader {
         Reader::new(self.calls.clone(), queue, start, count, follow)
     }
 
-    /// The producer sessions that are remembered, in the order of their names.
+    /// Lists the namespace's producer sessions, sorted by name.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].
     pub async fn producers(&self) -> Result<Vec<ProducerSession>, Error> {
         let deadline = self.calls.deadline();
         let mut sessions: Vec<ProducerSession> = Vec::new();
@@ -327,10 +330,10 @@ impl Queues {
         }
     }
 
-    /// Exact figures of a subscription; an empty name means `default`.
+    /// Returns exact statistics of a subscription; an empty name means `default`.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn stat(&self, queue: &str, subscription: &str) -> Result<QueueStat, Error> {
         let request = v1::StatRequest {
             namespace: self.calls.namespace(),

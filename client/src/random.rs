@@ -1,6 +1,6 @@
-//! Where the client's randomness comes from: session names and the jitter of retries, nothing else.
+//! Pluggable source of randomness for session names, tokens and retry jitter.
 
-/// A source of random bits. The default asks the operating system; a simulation gives a seeded one.
+/// A source of random bytes. The default uses the operating system; simulations supply a seeded one.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Random};
@@ -19,10 +19,10 @@
 /// # }
 /// ```
 pub trait Random: Send + Sync + 'static {
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     fn fill(&self, bytes: &mut [u8]);
 
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn next_u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
@@ -30,7 +30,7 @@ pub trait Random: Send + Sync + 'static {
     }
 }
 
-/// The operating system's randomness.
+/// The operating system's random number generator.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, SystemRandom};

@@ -1,4 +1,4 @@
-//! Reading a queue like a log, without leasing anything.
+//! Reads a queue like a log, without leasing messages.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use crate::status::{Verdict, judge};
 /// After so long without a word the leader is asked whether it is there.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// A message as it is stored.
+/// A stored message, returned by a [`Reader`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start};
@@ -36,15 +36,15 @@ const IDLE: Duration = Duration::from_secs(2);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// Its position in the queue.
+    /// Position in the queue.
     pub position: u64,
-    /// When it was published, in milliseconds since 1970 by the cluster's clock.
+    /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
-    /// The positions before this one, and after the last that was read, that are not stored any more. Where a
-    /// queue retains only the latest message of each key, what a later one superseded is not among them, as
-    /// far as it can be told from what left for another reason.
+    /// Positions between the previous message and this one that are no longer stored. With latest-per-key
+    /// retention, superseded messages are not listed, where they can be distinguished from messages deleted
+    /// for another reason.
     pub missing: Vec<Range<u64>>,
-    /// Id, key, subject, headers and the like.
+    /// Id, key, subject, headers and other metadata.
     pub meta: Meta,
     /// MIME type of the body; empty means unspecified.
     pub content_type: String,
@@ -53,7 +53,7 @@ pub struct StoredMessage {
 }
 
 impl StoredMessage {
-    /// The body, from JSON.
+    /// Decodes the body as JSON.
     ///
     /// # Errors
     /// [`Error::WrongType`].
@@ -65,8 +65,7 @@ impl StoredMessage {
     }
 }
 
-/// Reads the messages that a queue stores, in the order of their positions. Goes on where it was after the
-/// leader has changed.
+/// Reads a queue's stored messages in position order. Resumes automatically after a leader change.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start};
@@ -115,11 +114,13 @@ impl Reader {
         }
     }
 
-    /// The next message; `None` at the end, which a reader that follows never comes to. Cancel safe.
+    /// Returns the next message, or `None` at the end. A following reader waits at the end of the queue
+    /// instead. Cancel safe.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end), `INVALID`; [`Error::NoLeader`] if
-    /// there is none for the client's timeout. After an error the reader tries again where it was.
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `OUT_OF_RANGE` (a position beyond the end) or
+    /// `INVALID`; [`Error::NoLeader`] if no leader is found within the client's timeout. After an error, the
+    /// next call retries from the same position.
     pub async fn next(&mut self) -> Option<Result<StoredMessage, Error>> {
         loop {
             if let Some(stored) = self.ready.pop_front() {
@@ -134,8 +135,8 @@ impl Reader {
         }
     }
 
-    /// The positions after the last message that was read that are known not to be stored any more: what
-    /// [`StoredMessage::missing`] says if there is no message after them.
+    /// Positions after the last message read that are known to be no longer stored. Use it for trailing gaps,
+    /// which no [`StoredMessage::missing`] reports.
     pub fn missing(&self) -> impl Iterator<Item = Range<u64>> {
         let before = self.ready.front().map_or(u64::MAX, |stored| stored.position);
         self.missing.iter().filter(move |range| range.start < before).cloned()
@@ -151,8 +152,8 @@ impl Reader {
             self.request.count -= 1;
             self.ended = self.request.count == 0;
         }
-        let (meta, body, content_type) = decode(message)
-            .map_err(|e| Error::Protocol(format!("message {position} cannot be read: {e}")))?;
+        let (meta, body, content_type) =
+            decode(message).map_err(|e| Error::Protocol(format!("message {position} is malformed: {e}")))?;
         Ok(StoredMessage { position, published_at_ms, missing, meta, content_type, body })
     }
 

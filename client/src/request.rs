@@ -1,9 +1,8 @@
-//! Request and reply: a message that asks for an answer, which is accepted once.
+//! Request-reply messaging in which at most one reply is accepted.
 //!
-//! The requester draws a key of the namespace's KV and sends it along in a header; who works on the message
-//! writes the answer there in the transaction that acknowledges it. So of two who worked on it only one
-//! answers, the one whose lease is current; and nothing has to be set up or cleaned away: request and answer
-//! go by themselves when their time is over.
+//! The requester generates a KV key and sends it in a header. The consumer writes the reply to that key in
+//! the transaction that acknowledges the request, so only the holder of the current lease can reply. No setup
+//! or cleanup is needed: both request and reply expire by TTL.
 
 use std::time::Duration;
 
@@ -20,21 +19,21 @@ use crate::message::Message;
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
-/// Header with the key under which the answer is awaited.
+/// Name of the header that carries the KV key for the reply.
 pub const REPLY_TO: &str = "quorate-reply-to";
 
 /// How long an answer is kept for who asked: longer than anybody who is still waiting looks away.
 const KEPT: Duration = Duration::from_secs(60);
 
 impl<T, C: Codec<T>> Queue<T, C> {
-    /// Publishes a message that asks for an answer, and waits for it: at most so long, in whole milliseconds.
-    /// Whoever consumes it answers with [`Transaction::reply`]. The message expires when nobody waits for its
-    /// answer any more. The answer is a value in JSON of at most 64 KiB.
+    /// Publishes a request and waits up to `at_most`, with millisecond precision, for the reply. The consumer
+    /// replies with [`Transaction::reply`]. The request's TTL is `at_most`. The reply is a JSON value of at
+    /// most 64 KiB.
     ///
     /// # Errors
-    /// [`Error::OutOfTime`] if there was no answer in time: the request may have been worked on, and may
-    /// still be if somebody holds it. As [`Transaction::commit`] if it could not be published;
-    /// [`Error::WrongType`] if the answer is not of this type.
+    /// [`Error::OutOfTime`] if no reply arrives in time: the request may have been processed, or may still be
+    /// in progress. The errors of [`Transaction::commit`] if publishing fails; [`Error::WrongType`] if the
+    /// reply cannot be decoded as `R`.
     pub async fn request<R: DeserializeOwned>(
         &self,
         message: impl Into<Message<T>>,
@@ -43,7 +42,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         self.ask(message.into(), at_most).await?.json()
     }
 
-    /// [`Queue::request`] for those who do not know the type of the answer: it comes as it was written.
+    /// Like [`Queue::request`], but returns the reply as raw bytes.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -58,7 +57,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
     /// ```
     ///
     /// # Errors
-    /// As [`Queue::request`], but for the type.
+    /// Same as [`Queue::request`], except for [`Error::WrongType`].
     pub async fn request_bytes(
         &self,
         message: impl Into<Message<T>>,
@@ -76,12 +75,12 @@ impl<T, C: Codec<T>> Queue<T, C> {
         Transaction::new(core.clone()).publish(self, message).commit().await?;
         let left = end.saturating_duration_since(Instant::now());
         let answer = Kv::new(core.calls.clone()).wait(&key, 0, left).await?;
-        answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "nobody answered".into() })
+        answer.ok_or_else(|| Error::OutOfTime { waited: at_most, last: "no reply received".into() })
     }
 }
 
 impl<T> Delivery<T> {
-    /// Whether its publisher waits for an answer: see [`Transaction::reply`].
+    /// Whether the publisher expects a reply; see [`Transaction::reply`].
     pub fn wants_reply(&self) -> bool {
         self.reply_to().is_some()
     }
@@ -93,8 +92,8 @@ impl<T> Delivery<T> {
 }
 
 impl Transaction {
-    /// Acknowledges a message and answers it, with a value in JSON of at most 64 KiB. Refused if its lease is
-    /// not current, or it has an answer. A message that asks for none is only acknowledged.
+    /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction fails if the
+    /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
         let acked = self.ack(delivery);
         match delivery.reply_to() {

@@ -1,4 +1,4 @@
-//! Finds the leader and keeps finding it.
+//! Leader discovery: routes calls to the leader, with redirects, retries and failover.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -255,7 +255,7 @@ impl Router {
             let leader = answer.as_ref().and_then(leader_of);
             leads_on |= leader.as_ref() == Some(address);
             if let Some(leader) = leader.filter(|leader| leader != address) {
-                self.left(address, Some(leader), "has gone silent".into());
+                self.left(address, Some(leader), "stopped responding".into());
                 return Heard::Moved;
             }
         }
@@ -377,9 +377,7 @@ fn answer_of<T>(result: Result<Result<T, Status>, Elapsed>) -> Result<T, Verdict
     match result {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(status)) => Err(judge(&status)),
-        Err(_) => {
-            Err(Verdict::Again { answer: "does not answer in time".into(), applied: true, busy: false })
-        }
+        Err(_) => Err(Verdict::Again { answer: "timed out".into(), applied: true, busy: false }),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Schedules: messages that are published again and again, each time once.
+//! Cron schedules, which publish a message exactly once per occurrence.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,10 +11,10 @@ use crate::error::Error;
 use crate::message::{Message, decode};
 use crate::queue::Queue;
 
-/// Times by the wall clock of a place.
+/// A cron expression in a time zone.
 ///
-/// Where clocks are put forward, a time that does not exist is the first moment after the gap. Where they are
-/// put back, a time that comes twice counts once. What repeats every hour or more often goes on through both.
+/// At daylight saving changes, a skipped time fires at the first moment after the gap, and a repeated time
+/// fires once. Schedules that fire hourly or more often continue through both changes.
 ///
 /// ```
 /// use quorate_client::Cron;
@@ -26,29 +26,29 @@ use crate::queue::Queue;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {
-    /// Minute, hour, day of the month, month and day of the week; six fields begin with the second.
+    /// Minute, hour, day of month, month and day of week. With six fields, the first is seconds.
     pub expression: String,
-    /// Name in the database of time zones. Default `UTC`.
+    /// IANA time zone name. Default `UTC`.
     pub time_zone: String,
-    /// A time that passed more than a minute ago, because the cluster had no leader or no room, is left out.
-    /// By default it is made up for, once for all that passed.
+    /// Skips occurrences missed by more than a minute because the cluster had no leader or no space. By
+    /// default, one message is published for all missed occurrences.
     pub skip_missed: bool,
 }
 
 impl Cron {
-    /// These times, in UTC.
+    /// Creates a cron expression in UTC.
     pub fn new(expression: impl Into<String>) -> Self {
         Self { expression: expression.into(), time_zone: "UTC".into(), skip_missed: false }
     }
 
-    /// The same by the clocks of another place.
+    /// Sets the IANA time zone.
     #[must_use]
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = name.into();
         self
     }
 
-    /// What was missed is left out.
+    /// Skips missed occurrences instead of catching up.
     #[must_use]
     pub fn skip_missed(mut self) -> Self {
         self.skip_missed = true;
@@ -56,25 +56,26 @@ impl Cron {
     }
 }
 
-/// A message that is published again and again.
+/// A recurring message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// Unique in its namespace.
+    /// Schedule name, unique in the namespace.
     pub name: String,
-    /// When.
+    /// Times at which the message is published.
     pub cron: Cron,
-    /// Where.
+    /// Target queue.
     pub queue: String,
-    /// What. In the queue it has the headers `quorate-schedule` with the name, and `quorate-schedule-due-ms`
-    /// with the time for which it was published, as decimal digits: milliseconds since 1970.
+    /// Message to publish. Each occurrence adds the headers `quorate-schedule` (the schedule name) and
+    /// `quorate-schedule-due-ms` (the scheduled time in Unix milliseconds, as decimal digits).
     pub message: Message<Bytes>,
-    /// When it is published next, by the cluster's clock; `None`: never again.
+    /// Next occurrence by the cluster clock; `None` if there is none.
     pub next: Option<SystemTime>,
-    /// The time for which it was published last; `None`: not yet.
+    /// Last occurrence published; `None` if there has been none.
     pub last: Option<SystemTime>,
 }
 
-/// Schedules of a namespace. Each time has exactly one message, whoever leads the cluster then.
+/// Manages a namespace's schedules. Each occurrence publishes exactly one message, even across leader
+/// changes.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Cron, Error};
@@ -95,13 +96,13 @@ impl Schedules {
         Self { calls }
     }
 
-    /// Creates a schedule, or replaces the one of this name. Programs may do so at each start: the next time
-    /// stays as it is unless the times are others. A message has at most 60 KiB, and neither an id nor a time
-    /// of its own.
+    /// Creates or replaces a schedule. Safe to call at every startup: the next occurrence is unchanged unless
+    /// the expression or time zone changes. The message is limited to 60 KiB and cannot have an id or a
+    /// delivery time.
     ///
     /// # Errors
-    /// Reasons `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, `NO_SPACE`; [`Error::NoLeader`];
-    /// [`Error::Unknown`]: do it again.
+    /// [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or `NO_SPACE`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn put<T, C: Codec<T>>(
         &self,
         name: &str,
@@ -122,16 +123,17 @@ impl Schedules {
         schedule_in(self.calls.change(request).await?.schedule.unwrap_or_default())
     }
 
-    /// Deletes a schedule; one that is not there needs no deletion. What it has published stays.
+    /// Deletes a schedule; succeeds if it does not exist. Messages that it already published remain.
     ///
     /// # Errors
-    /// Reasons `INVALID`, `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`]: do it again.
+    /// [`Error::Refused`] with reason `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`], which is safe to retry.
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteScheduleRequest { namespace: self.calls.namespace(), name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// The schedules by name, those for whose queue this client's user has a permission.
+    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name.
     ///
     /// # Errors
     /// [`Error::NoLeader`].

@@ -1,4 +1,4 @@
-//! Which messages, and where in a queue.
+//! Message filters, selectors for parked messages, and start positions.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,7 +8,7 @@ use quorate_terms::pattern;
 
 use crate::message::Meta;
 
-/// Which messages a subscription takes: those that match everything that is given.
+/// A subscription's message filter. A message must match every condition that is set.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, Filter, SubscriptionSettings};
@@ -23,14 +23,14 @@ use crate::message::Meta;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or more, such as
-    /// `orders.*.created` or `orders.>`. Empty: any subject.
+    /// Subject pattern of dot-separated tokens, such as `orders.*.created` or `orders.>`. `*` matches one
+    /// token, and a final `>` matches one or more. Empty matches any subject.
     pub subject: String,
-    /// Headers that a message must have, with these values; at most 16.
+    /// Required headers and their exact values; at most 16.
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// Parked messages that match everything that is given.
+/// Selects parked messages. A message must match every condition that is set.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};
@@ -43,17 +43,17 @@ pub struct Filter {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// 0: from the first.
+    /// First position, inclusive; 0 means no lower bound.
     pub from_position: u64,
-    /// This one included; 0: to the last.
+    /// Last position, inclusive; 0 means no upper bound.
     pub to_position: u64,
-    /// Of this key.
+    /// Required message key.
     pub key: Option<Bytes>,
-    /// Matching this.
+    /// Required subject and headers.
     pub filter: Option<Filter>,
 }
 
-/// Where a subscription begins.
+/// Start position for a subscription or reader.
 ///
 /// ```no_run
 /// # use std::time::{Duration, SystemTime};
@@ -66,14 +66,14 @@ pub struct Selector {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// At the first message that the queue stores.
+    /// The oldest stored message.
     #[default]
     Earliest,
-    /// After the last message.
+    /// After the newest message.
     Latest,
-    /// At a position that the queue stores, or its next one.
+    /// A stored position, or the next one to be assigned.
     Position(u64),
-    /// At the first message that was published at this time or later.
+    /// The first message published at or after this time.
     Time(SystemTime),
 }
 

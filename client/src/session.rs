@@ -1,8 +1,8 @@
-//! The producer session under which a client's transactions are carried out once.
+//! The producer session that makes a client's transactions idempotent.
 //!
-//! Each transaction has a number of its own. When an attempt got no answer, the session is opened again
-//! before the next one: that fences what is still under way, so that the next attempt either gets the receipt
-//! of the first, or is the only one.
+//! Each transaction has a unique sequence number. After an attempt gets no response, the session is reopened,
+//! which fences requests still in flight. The retry then either returns the result of the first attempt or is
+//! the only one applied.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ impl Session {
         let number = match tokio::time::timeout_at(deadline, self.number()).await {
             Ok(number) => number,
             Err(_) => {
-                let last = "another transaction of this client has had no answer for too long".into();
+                let last = "blocked by an earlier transaction that is still in flight".into();
                 return Err(Error::OutOfTime { waited: calls.timeout, last });
             }
         };
@@ -98,7 +98,7 @@ impl Session {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().refused => Err(failed.error),
             Err(_) if attempts.lock().forgotten => {
-                let cause = Error::Protocol("the session ended before the transaction was answered".into());
+                let cause = Error::Protocol("the session ended before the result was received".into());
                 Err(cause.unknown())
             }
             Err(failed) => Err(failed.of_change()),
@@ -143,7 +143,7 @@ impl Session {
                 self.opened(&mut grpc, calls, unusable, before.is_some()).await?;
             if before.is_some_and(|(before, _)| before != producer) {
                 attempts.lock().forgotten = true;
-                return Err(Status::failed_precondition("the session is another one"));
+                return Err(Status::failed_precondition("the producer session was replaced"));
             }
             let acked_seq = self.numbers.lock().under_way.first().map_or(seq, |first| *first) - 1;
             let request = v1::TransactRequest { producer, epoch, seq, acked_seq, ..request.clone() };
@@ -175,7 +175,7 @@ impl Session {
                 }
             }
         }
-        Err(Status::unavailable("the session is opened again and again"))
+        Err(Status::unavailable("the producer session was reopened too many times"))
     }
 
     /// The open session, opened again if this opening of it cannot be used. With `keep` it must still be the

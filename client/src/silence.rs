@@ -1,4 +1,4 @@
-//! When a leader that owes an answer is doubted.
+//! Detects an unresponsive leader and schedules checks for a new one.
 
 use std::time::Duration;
 

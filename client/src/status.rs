@@ -1,4 +1,4 @@
-//! Reads what servers answer: from a gRPC status or a refusal to what the client does about it.
+//! Classifies gRPC statuses and server errors as final, redirect or retry.
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
@@ -54,11 +54,11 @@ fn unmet(details: &Details) -> Option<Unmet> {
 
 /// Judges a refusal that stands in a stream.
 pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
-    let answer = || format!("answers {}: {refusal}", refusal.reason);
+    let answer = || format!("returned {}: {refusal}", refusal.reason);
     match refusal.reason {
-        Reason::NotLeader => Verdict::Elsewhere { leader: None, answer: "does not lead".into() },
+        Reason::NotLeader => Verdict::Elsewhere { leader: None, answer: "is not the leader".into() },
         Reason::NoQuorum => Verdict::Again {
-            answer: "has no quorum: a majority does not answer it".into(),
+            answer: "has no quorum: it cannot reach a majority".into(),
             applied: false,
             busy: false,
         },
@@ -91,10 +91,10 @@ fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
     let leader = Address::parse(leader_addr).ok().filter(|_| !leader_addr.is_empty());
     let answer = match &leader {
         Some(_) if !leader_name.is_empty() => {
-            format!("does not lead; it names {leader_name} at {leader_addr}")
+            format!("is not the leader; redirects to {leader_name} at {leader_addr}")
         }
-        Some(_) => format!("does not lead; it names {leader_addr}"),
-        None => "knows no leader".into(),
+        Some(_) => format!("is not the leader; redirects to {leader_addr}"),
+        None => "has no known leader".into(),
     };
     Verdict::Elsewhere { leader, answer }
 }
@@ -104,14 +104,12 @@ fn judge_bare(status: &Status) -> Verdict {
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal | Code::Aborted => {
             Verdict::Again {
-                answer: format!("does not answer: {}", root_cause(status)),
+                answer: format!("is unreachable: {}", root_cause(status)),
                 applied: !never_connected(status),
                 busy: false,
             }
         }
-        Code::DeadlineExceeded => {
-            Verdict::Again { answer: "does not answer in time".into(), applied: true, busy: false }
-        }
+        Code::DeadlineExceeded => Verdict::Again { answer: "timed out".into(), applied: true, busy: false },
         code => {
             let answer = format!("{code}: {}", status.message());
             Verdict::Certain(Error::Protocol(answer.trim_end_matches(": ").to_owned()))
@@ -165,7 +163,7 @@ mod tests {
         let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "n2:7400"), ("leader_name", "n2")]));
         let Verdict::Elsewhere { leader: Some(leader), answer } = verdict else { panic!("{verdict:?}") };
         assert_eq!(leader.as_str(), "n2:7400");
-        assert_eq!(answer, "does not lead; it names n2 at n2:7400");
+        assert_eq!(answer, "is not the leader; redirects to n2 at n2:7400");
         let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "")]));
         assert!(matches!(verdict, Verdict::Elsewhere { leader: None, .. }), "{verdict:?}");
     }

@@ -1,4 +1,4 @@
-//! The subscriptions of a queue.
+//! Subscription administration: create, update, pause, seek and redrive.
 
 use quorate_proto::v1;
 
@@ -8,8 +8,7 @@ use crate::error::Error;
 use crate::select::{Selector, Start};
 use crate::settings::SubscriptionSettings;
 
-/// Administration of the subscriptions of one queue. An empty name means `default`, but where one is created
-/// or deleted.
+/// Manages the subscriptions of one queue. An empty name means `default`, except when creating or deleting.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Filter, Start, SubscriptionSettings};
@@ -33,12 +32,13 @@ impl Subscriptions {
         Self { calls, queue }
     }
 
-    /// Adds a subscription; the answer's `created` is false if the same one was there already, wherever it
-    /// has got to.
+    /// Creates a subscription. Idempotent: `created` is false if an identical one exists, regardless of its
+    /// progress.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with other settings), `OUT_OF_RANGE` (the
-    /// start), `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `INVALID`, `SUBSCRIPTION_EXISTS` (with different
+    /// settings), `OUT_OF_RANGE` (the start position) or `LIMIT_REACHED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`].
     pub async fn create(
         &self,
         name: &str,
@@ -55,10 +55,10 @@ impl Subscriptions {
         Ok(CreatedSubscription::from_wire(self.calls.change(request).await?))
     }
 
-    /// All subscriptions of the queue, in the order of their names.
+    /// Lists the queue's subscriptions, sorted by name.
     ///
     /// # Errors
-    /// Reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<SubscriptionInfo>, Error> {
         let request =
             v1::ListSubscriptionsRequest { namespace: self.calls.namespace(), queue: self.queue.clone() };
@@ -67,12 +67,13 @@ impl Subscriptions {
         Ok(listed.subscriptions.into_iter().map(|one| SubscriptionInfo::from_wire(one, index)).collect())
     }
 
-    /// Replaces a subscription's settings and filter, but for order and `per_key_inflight`, if `revision` is
-    /// the one that [`Subscriptions::list`] showed, or 0. Returns the new one.
+    /// Replaces a subscription's settings and filter if `revision` matches the current one from
+    /// [`Subscriptions::list`]; 0 skips the check. `order` and `per_key_inflight` cannot be changed. Returns
+    /// the new revision.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID`, `REVISION_CHANGED`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID` or
+    /// `REVISION_CHANGED`; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn update(
         &self,
         name: &str,
@@ -92,8 +93,8 @@ impl Subscriptions {
     /// Deletes a subscription and its progress.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `LAST_SUBSCRIPTION`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `LAST_SUBSCRIPTION`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let request = v1::DeleteSubscriptionRequest {
             namespace: self.calls.namespace(),
@@ -103,18 +104,19 @@ impl Subscriptions {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Leases nothing more until [`Subscriptions::resume`]; leases go on.
+    /// Pauses delivery until [`Subscriptions::resume`]. Existing leases remain valid.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`];
+    /// [`Error::Unknown`].
     pub async fn pause(&self, name: &str) -> Result<(), Error> {
         self.set_paused(name, true).await
     }
 
-    /// Ends a pause.
+    /// Resumes delivery after a pause.
     ///
     /// # Errors
-    /// As [`Subscriptions::pause`].
+    /// Same as [`Subscriptions::pause`].
     pub async fn resume(&self, name: &str) -> Result<(), Error> {
         self.set_paused(name, false).await
     }
@@ -129,12 +131,12 @@ impl Subscriptions {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Moves a subscription: its leases are revoked, what comes before is done, and the rest is as if never
-    /// looked at. Returns the position at which it goes on.
+    /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done; the rest
+    /// are delivered as if new. Returns the position from which delivery continues.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `OUT_OF_RANGE`; [`Error::NoLeader`];
-    /// [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `OUT_OF_RANGE`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn seek(&self, name: &str, to: Start) -> Result<u64, Error> {
         let request = v1::SeekRequest {
             namespace: self.calls.namespace(),
@@ -145,11 +147,11 @@ impl Subscriptions {
         Ok(self.calls.change(request).await?.position)
     }
 
-    /// Who takes messages, in the order in which they attached; an empty name means `default`. In order
-    /// `total` the first gets all messages.
+    /// Lists a subscription's consumers in the order they attached; an empty name means `default`. In `total`
+    /// order, the first one receives all messages.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn consumers(&self, name: &str) -> Result<Vec<ConsumerStat>, Error> {
         let request = v1::ConsumersRequest {
             namespace: self.calls.namespace(),
@@ -160,11 +162,11 @@ impl Subscriptions {
         Ok(listed.consumers.into_iter().map(ConsumerStat::from_wire).collect())
     }
 
-    /// Why nothing, or not more, is handed out, the gravest reason first. None only while messages are being
-    /// handed out; an empty name means `default`.
+    /// Explains why delivery is stalled or limited, most severe reason first. The list is empty only while
+    /// messages are being delivered. An empty name means `default`.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
     pub async fn explain(&self, name: &str) -> Result<Vec<Obstacle>, Error> {
         let request = v1::ExplainRequest {
             namespace: self.calls.namespace(),
@@ -175,19 +177,20 @@ impl Subscriptions {
         Ok(explained.obstacles.into_iter().map(Obstacle::from_wire).collect())
     }
 
-    /// Parked messages are ready again in their places, as if they had never failed; at most `per_second`, if
-    /// that is not 0.
+    /// Requeues parked messages at their original positions and resets their attempt counts. `per_second`
+    /// limits the rate; 0 means no limit.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `INVALID`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn redrive(&self, name: &str, which: &Selector, per_second: u32) -> Result<Unparked, Error> {
         self.unpark(name, v1::UnparkAction::Redrive, which, per_second).await
     }
 
-    /// Parked messages are done; at most `per_second`, if that is not 0.
+    /// Discards parked messages. `per_second` limits the rate; 0 means no limit.
     ///
     /// # Errors
-    /// As [`Subscriptions::redrive`].
+    /// Same as [`Subscriptions::redrive`].
     pub async fn discard(&self, name: &str, which: &Selector, per_second: u32) -> Result<Unparked, Error> {
         self.unpark(name, v1::UnparkAction::Discard, which, per_second).await
     }

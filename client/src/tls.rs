@@ -1,4 +1,4 @@
-//! Encrypted connections: whom the client trusts, and how it shows who it is.
+//! TLS configuration: trusted CAs and client certificates.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,8 +10,7 @@ use quorate_tls::Identity;
 use crate::connect::{BoxedIo, Connector};
 use crate::error::Error;
 
-/// How a client encrypts its connections. The files are PEM; they are read again when they change, for new
-/// connections.
+/// TLS settings of a client. The files are PEM; new connections reload them when they change.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Tls};
@@ -29,34 +28,34 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Trusts whom the system trusts, and shows no certificate.
+    /// Trusts the system's root certificates and presents no client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts servers whose certificates one of these signed, and no others.
+    /// Trusts only the CA certificates in this file.
     pub fn ca(mut self, ca: impl Into<PathBuf>) -> Self {
         self.ca = Some(ca.into());
         self
     }
 
-    /// Shows a certificate to servers that ask for one. Only the key's owner and their group may read it.
+    /// Sets the client certificate for mutual TLS. The key file must be readable only by its owner and group.
     pub fn identity(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some(Identity { cert: cert.into(), key: key.into() });
         self
     }
 
-    /// What files of a CA, a certificate and its key ask for; nothing if none is named.
+    /// Builds TLS settings from optional CA, certificate and key paths. Returns `None` if all are absent.
     ///
     /// # Errors
-    /// [`Error::Config`] if a certificate is named without its key, or a key without its certificate.
+    /// [`Error::Config`] if only one of the certificate and the key is given.
     pub fn of_files([ca, cert, key]: [Option<String>; 3]) -> Result<Option<Self>, Error> {
         let mut tls = Self::new();
         tls = match (cert, key) {
             (Some(cert), Some(key)) => tls.identity(cert, key),
             (None, None) if ca.is_none() => return Ok(None),
             (None, None) => tls,
-            _ => return Err(Error::Config("a client certificate and its key go together".into())),
+            _ => return Err(Error::Config("a client certificate and its key must both be set".into())),
         };
         Ok(Some(if let Some(ca) = ca { tls.ca(ca) } else { tls }))
     }

@@ -1,7 +1,7 @@
-//! Which trace a message belongs to: W3C trace context, carried in two headers from publish to handle.
+//! Distributed tracing: propagates W3C trace context from publisher to handler in two message headers.
 //!
-//! The format is that of <https://www.w3.org/TR/trace-context/>, level 1: `traceparent` is `00-<trace
-//! id>-<parent id>-<flags>` in lower-case hexadecimal, `tracestate` is passed on as it is.
+//! The format follows <https://www.w3.org/TR/trace-context/>, level 1. `traceparent` is
+//! `00-TRACE_ID-PARENT_ID-FLAGS` in lower-case hexadecimal, and `tracestate` is passed through unchanged.
 
 use std::fmt;
 use std::future::Future;
@@ -12,9 +12,9 @@ use crate::error::Error;
 use crate::message::Meta;
 use crate::random::Random;
 
-/// Header that says which trace a message belongs to.
+/// Name of the W3C header that identifies a message's trace and parent span.
 pub const TRACEPARENT: &str = "traceparent";
-/// Header with what vendors add to it.
+/// Name of the W3C header with vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 
 /// Longest `tracestate` that is passed on, in bytes; what is longer is left out, as the recommendation
@@ -25,11 +25,11 @@ tokio::task_local! {
     static CURRENT: TraceContext;
 }
 
-/// A place in a trace: the trace, and the span that what happens next is part of.
+/// A W3C trace context: a trace id and the current span.
 ///
-/// What is published while a context is [current](TraceContext::scope) carries it; a [`crate::Worker`] makes
-/// the one of a message current for its handler. So a trace goes on from queue to queue by itself once it was
-/// begun:
+/// Messages published while a context is [current](TraceContext::scope) carry it, and a [`crate::Worker`]
+/// makes a message's context current for its handler. Once started, a trace therefore propagates from queue
+/// to queue automatically:
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, TraceContext};
@@ -42,18 +42,18 @@ tokio::task_local! {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// Of the whole trace; not 0.
+    /// Id of the trace; never 0.
     pub trace_id: u128,
-    /// The span that what happens next is part of; not 0.
+    /// Id of the parent span for subsequent work; never 0.
     pub span_id: u64,
-    /// Bit 0: the trace is recorded.
+    /// Trace flags; bit 0 means sampled.
     pub flags: u8,
-    /// What vendors add, passed on as it is; empty means nothing. At most 512 bytes.
+    /// Vendor-specific `tracestate`, passed through unchanged; at most 512 bytes, and may be empty.
     pub state: Arc<str>,
 }
 
 impl TraceContext {
-    /// The one that is current in this task.
+    /// Returns the current task's context, if any.
     pub fn current() -> Option<Self> {
         CURRENT.try_with(Clone::clone).ok()
     }
@@ -63,7 +63,7 @@ impl TraceContext {
         CURRENT.scope(self, future).await
     }
 
-    /// The context that a message carries; `None` if it carries none that can be read.
+    /// Extracts the context from a message's headers; `None` if it is missing or invalid.
     pub fn of(meta: &Meta) -> Option<Self> {
         let header = |wanted: &str| {
             let (_, value) = meta.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
@@ -74,7 +74,7 @@ impl TraceContext {
         Some(Self { state: state.into(), ..context })
     }
 
-    /// Has a message carry it, unless it carries one already.
+    /// Injects the context into a message's headers, unless they already contain one.
     pub fn put_into(&self, meta: &mut Meta) {
         if meta.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(TRACEPARENT)) {
             return;
@@ -91,19 +91,19 @@ impl TraceContext {
     }
 }
 
-/// As `traceparent` has it.
+/// Formats the context as a `traceparent` header value.
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace_id, self.span_id, self.flags)
     }
 }
 
-/// Reads a `traceparent`, of any version from 00 to fe.
+/// Parses a `traceparent` header value of any version from 00 to fe.
 impl FromStr for TraceContext {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        parse(text).ok_or_else(|| Error::Config(format!("{text:?} is no traceparent")))
+        parse(text).ok_or_else(|| Error::Config(format!("invalid traceparent {text:?}")))
     }
 }
 
@@ -124,25 +124,24 @@ fn parse(text: &str) -> Option<TraceContext> {
     valid.then(|| TraceContext { trace_id, span_id, flags, state: "".into() })
 }
 
-/// Where the client learns which trace is current, and tells which one a message belongs to. The default
-/// knows the contexts that are [`TraceContext::scope`]d; a bridge to another library is given to
-/// [`crate::ClientBuilder::tracer`]. This is the one to OpenTelemetry, for applications that use
-/// `tracing-opentelemetry`:
+/// Connects the client to a tracing library: supplies the context for published messages and receives the
+/// context of consumed ones. The default uses [`TraceContext::scope`]; set another with
+/// [`crate::ClientBuilder::tracer`]. This example bridges to OpenTelemetry through `tracing-opentelemetry`:
 ///
 #[doc = concat!("```\n", include_str!("../tests/suite/otel.rs"), "```")]
 pub trait Tracer: Send + Sync + 'static {
-    /// What is published now belongs to this.
+    /// Returns the context to attach to a message that is being published.
     fn current(&self) -> Option<TraceContext> {
         TraceContext::current()
     }
 
-    /// A message that carries this context is about to be handled in this span, which was not entered yet.
+    /// Links a handler's span to the context of its message. Called before the span is entered.
     fn follow(&self, span: &tracing::Span, context: &TraceContext) {
         let _ = (span, context);
     }
 }
 
-/// Knows the contexts that are [`TraceContext::scope`]d.
+/// The default tracer, which uses the context set by [`TraceContext::scope`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, ScopeTracer};

@@ -1,4 +1,4 @@
-//! Transactions: leases acknowledged, messages published and state written in one step, all or nothing.
+//! Atomic transactions that acknowledge leases, publish messages and write KV keys.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
 
-/// Collects what is to happen together; [`Transaction::commit`] has it happen, whole or not at all.
+/// Builder for a set of operations that [`Transaction::commit`] applies atomically.
 ///
-/// Everything is of the client's namespace. Requirements are looked at first; then leases are acknowledged,
-/// delayed messages cancelled, parked ones taken, messages published and keys written. If a requirement does
-/// not hold, or a lease is not current any more, nothing happens, and the error says which one and what is
-/// the case instead ([`crate::Refusal::unmet`]).
+/// All operations use the client's namespace. Requirements are checked first; then leases are acknowledged,
+/// delayed messages cancelled, parked messages removed, messages published and keys written. If a requirement
+/// fails or a lease is stale, nothing is applied, and [`crate::Refusal::unmet`] identifies the failed
+/// precondition and the actual value.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Delivery, Error};
@@ -49,7 +49,7 @@ pub struct Transaction {
     spoilt: Option<Error>,
 }
 
-/// A transaction has happened; a majority has it on disk.
+/// Result of a committed transaction, which is on disk on a majority of nodes.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -61,15 +61,14 @@ pub struct Transaction {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Where its messages went: to the queues in the order in which they were named, messages for one queue
-    /// that were named one after the other together; and what was routed to each queue that it got into, in
-    /// the order of their names.
+    /// Receipts by queue, in the order the messages were added. Consecutive messages for the same queue share
+    /// an entry. Messages routed by subject have one entry per destination queue, sorted by queue name.
     pub published: Vec<Placed>,
-    /// For each key that was written or deleted, in order: the version that it has now.
+    /// New version of each key written or deleted, in order.
     pub versions: Vec<u64>,
 }
 
-/// Messages of a transaction in a queue.
+/// Receipts for the messages that a transaction published to one queue.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Message};
@@ -85,7 +84,7 @@ pub struct Committed {
 pub struct Placed {
     /// The queue's name.
     pub queue: String,
-    /// For each message, in order.
+    /// One receipt per message, in order.
     pub receipts: Vec<Receipt>,
 }
 
@@ -96,7 +95,7 @@ impl Committed {
     }
 }
 
-/// What is in it, as it goes to the server: for tests of what returns one.
+/// Shows the request as it will be sent, which helps to test code that returns a transaction.
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.parts.fmt(f)
@@ -110,8 +109,7 @@ impl Transaction {
         Self { core, parts, spoilt: None }
     }
 
-    /// Acknowledges a message. The delivery stays with the caller: if the transaction is refused, it can
-    /// still be retried.
+    /// Acknowledges a message. The caller keeps the delivery and can still retry it if the transaction fails.
     pub fn ack<T>(self, delivery: &Delivery<T>) -> Self {
         let place = delivery.place();
         if place.queue.is_empty() {
@@ -132,8 +130,8 @@ impl Transaction {
         })
     }
 
-    /// Acknowledges a message by what names its lease, for those who have no [`Delivery`]. An empty
-    /// subscription means `default`.
+    /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty subscription
+    /// means `default`.
     pub fn ack_lease(mut self, queue: &str, subscription: &str, position: u64, token: u64) -> Self {
         let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
         let range = v1::SettleRange {
@@ -147,15 +145,15 @@ impl Transaction {
         self
     }
 
-    /// Publishes a message to its subject, in JSON: it gets into every queue with a route that matches, and
-    /// there must be one.
+    /// Publishes a JSON message to every queue with a route that matches its subject. The transaction fails
+    /// if no route matches.
     pub fn route<T: Serialize>(self, message: Message<T>) -> Self {
         let body = serde_json::to_vec(&message.value).map(Bytes::from);
         let body = body.map_err(|error| Error::Encode(error.to_string()));
         self.push("", body, "application/json", message.meta)
     }
 
-    /// [`Transaction::route`], with the body as it is.
+    /// Like [`Transaction::route`], with a raw body.
     pub fn route_raw(self, message: Message<Bytes>) -> Self {
         self.push("", Ok(message.value), "", message.meta)
     }
@@ -188,14 +186,13 @@ impl Transaction {
         self
     }
 
-    /// Cancels a message that is not due yet. If it was due already, or is not there, the transaction is
-    /// refused.
+    /// Cancels a delayed message. The transaction fails if the message is already due or does not exist.
     pub fn cancel(self, queue: &str, message: impl Into<Which>) -> Self {
         self.cancel_one(queue, message.into(), false)
     }
 
-    /// Cancels a message if it is not due yet, such as a reminder of something that happens here. If it was
-    /// due already, or is not there, the rest of the transaction happens all the same.
+    /// Cancels a delayed message, such as a reminder that is no longer needed. If the message is already due
+    /// or does not exist, the rest of the transaction still commits.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Delivery, Error};
@@ -215,9 +212,10 @@ impl Transaction {
         self
     }
 
-    /// Takes a parked message out of a subscription; empty means `default`. It is done there, and what it
-    /// held up goes on, also what was parked with its key. If it is not parked by itself, the transaction is
-    /// refused. [`Client::move_parked`](crate::Client::move_parked) does this with many.
+    /// Removes a parked message from a subscription; an empty name means `default`. Messages that it blocked,
+    /// including those parked with its key, become deliverable. The transaction fails if the message is not
+    /// parked, or is parked only because of its key. To move many, use
+    /// [`Client::move_parked`](crate::Client::move_parked).
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Message};
@@ -233,24 +231,24 @@ impl Transaction {
         self
     }
 
-    /// Writes a key of the namespace's KV: 1 to 200 bytes, the value at most 64 KiB.
+    /// Writes a key to the namespace's KV store. Keys are 1 to 200 bytes, values at most 64 KiB.
     pub fn put(self, key: &str, value: impl Into<Bytes>) -> Self {
         self.put_for(key, value, None)
     }
 
-    /// Writes a key that is absent again after `ttl`, in whole milliseconds, at most 10 years.
+    /// Writes a key that expires after `ttl`, with millisecond precision; at most 10 years.
     pub fn put_for(mut self, key: &str, value: impl Into<Bytes>, ttl: Option<Duration>) -> Self {
         let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
         self.parts.put.push(v1::Put { key: key.to_owned(), value: value.into(), delete: false, ttl_ms });
         self
     }
 
-    /// Writes a key of the namespace's KV in JSON.
+    /// Writes a key with a JSON-encoded value.
     pub fn put_json(self, key: &str, value: &impl Serialize) -> Self {
         self.put_json_for(key, value, None)
     }
 
-    /// [`Transaction::put_for`], in JSON.
+    /// Like [`Transaction::put_for`], with a JSON-encoded value.
     pub fn put_json_for(mut self, key: &str, value: &impl Serialize, ttl: Option<Duration>) -> Self {
         match serde_json::to_vec(value) {
             Ok(value) => self.put_for(key, value, ttl),
@@ -261,40 +259,41 @@ impl Transaction {
         }
     }
 
-    /// Deletes a key of the namespace's KV.
+    /// Deletes a key from the namespace's KV store.
     pub fn delete(mut self, key: &str) -> Self {
         self.parts.put.push(v1::Put { key: key.to_owned(), delete: true, ..v1::Put::default() });
         self
     }
 
-    /// Only if the key has this version: the one that was read with the value that a decision was made upon.
-    /// 0: the key is absent.
+    /// Requires the key to have this version (compare-and-swap); 0 requires it to be absent.
     pub fn require_version(self, key: &str, version: u64) -> Self {
         self.require(Condition::Version(v1::RequireVersion { key: key.to_owned(), version }))
     }
 
-    /// Only if the key is as it was seen: what [`crate::Kv::get`] returned, from which a decision was made.
+    /// Requires the key to be unchanged since [`crate::Kv::get`] returned `seen`.
     pub fn require_unchanged(self, key: &str, seen: Option<&KvEntry>) -> Self {
         self.require_version(key, seen.map_or(0, |seen| seen.version))
     }
 
-    /// Only if the key is absent.
+    /// Requires the key to be absent.
     pub fn require_absent(self, key: &str) -> Self {
         self.require_version(key, 0)
     }
 
-    /// Only if the last message that was published to the queue has this position; 0: none ever was.
+    /// Requires the last message published to the queue to have this position; 0 requires that none was ever
+    /// published.
     pub fn require_tail(self, queue: &str, position: u64) -> Self {
         self.require(Condition::Tail(v1::RequireTail { queue: queue.to_owned(), position }))
     }
 
-    /// Only if the subscription (empty means `default`) has fewer messages that are not done.
+    /// Requires the subscription (empty means `default`) to have fewer than `length` unfinished messages.
     pub fn require_length_below(self, queue: &str, subscription: &str, length: u64) -> Self {
         let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
         self.require(Condition::LengthBelow(v1::RequireLengthBelow { queue, subscription, length }))
     }
 
-    /// Only if the delivery's lease is current. It is not settled: for a step of longer work.
+    /// Requires the delivery's lease to be still valid, without settling it. Use it for intermediate steps of
+    /// a long job.
     pub fn require_held<T>(self, delivery: &Delivery<T>) -> Self {
         let place = delivery.place();
         self.require(Condition::Held(v1::RequireHeld {
@@ -311,13 +310,14 @@ impl Transaction {
         self
     }
 
-    /// Has it happen. Attempts whose answer is lost are repeated under a session of the client: nothing
-    /// happens twice.
+    /// Commits the transaction. Attempts with a lost response are retried in the client's session, so the
+    /// transaction is applied at most once.
     ///
     /// # Errors
-    /// Reasons `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`, `UNROUTABLE`, `UNKNOWN_QUEUE`,
-    /// `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID`, `NO_SPACE`: nothing happened.
-    /// [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: it happened whole, or not at all.
+    /// [`Error::Refused`] with reason `PRECONDITION_FAILED`, `UNKNOWN_MESSAGE`, `NOT_DELAYED`, `UNROUTABLE`,
+    /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID` or `NO_SPACE`:
+    /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
+    /// applied either completely or not at all.
     pub async fn commit(self) -> Result<Committed, Error> {
         if let Some(error) = self.spoilt {
             return Err(error);
@@ -342,7 +342,8 @@ fn named(error: Error, require: &[v1::Require]) -> Error {
     {
         let is = |version| if version == 0 { "is absent".into() } else { format!("has version {version}") };
         let v1::RequireVersion { key, version } = wanted;
-        refusal.message = format!("the key {key:?} {}; required is that it {}", is(found), is(*version));
+        refusal.message =
+            format!("the key {key:?} {}; the transaction requires that it {}", is(found), is(*version));
     }
     Error::Refused(refusal)
 }

@@ -1,4 +1,4 @@
-//! Users, their tokens, and what they may do.
+//! User administration: passwords, tokens and permissions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use crate::calls::Caller;
 use crate::error::Error;
 use crate::settings::millis;
 
-/// What a user may do, for what a [`Grant`] names.
+/// A permission that a [`Grant`] gives on its resources.
 ///
 /// ```
 /// # use quorate_client::Permission;
@@ -23,19 +23,19 @@ use crate::settings::millis;
 pub enum Permission {
     /// Publish messages; write keys.
     Publish,
-    /// Receive and settle messages; give a queue routes for a subject.
+    /// Receive and settle messages; bind a subject to a queue with a route.
     Consume,
-    /// Look at messages without receiving them; read keys.
+    /// Inspect messages without leasing them; read keys.
     Peek,
     /// Redrive and discard parked messages.
     Redrive,
     /// Create, change, purge and delete queues and subscriptions.
     Manage,
-    /// All of that in a namespace; in all of them, users and members, too.
+    /// All permissions in a namespace. If granted on all namespaces, also manage users and cluster members.
     Admin,
 }
 
-/// What a [`Grant`] is for.
+/// The type of resource that a [`Grant`] applies to.
 ///
 /// ```
 /// # use quorate_client::Resource;
@@ -49,11 +49,11 @@ pub enum Resource {
     Queue,
     /// Subjects that messages are published to.
     Subject,
-    /// Keys of the KV.
+    /// Keys in the KV store.
     Key,
 }
 
-/// Permissions for what a pattern names.
+/// Permissions on the resources that match a pattern.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Grant, Permission};
@@ -65,17 +65,18 @@ pub enum Resource {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Grant {
-    /// Empty: the client's. `*`: all of them.
+    /// Namespace of the resources. Empty means the client's namespace, and `*` means all.
     pub namespace: String,
-    /// What the pattern names.
+    /// Type of resource that the pattern matches.
     pub resource: Resource,
-    /// Of queues and keys: a name, or its beginning and a `*`. Of subjects: a pattern as routes have it.
+    /// For queues and keys, an exact name or a prefix followed by `*`. For subjects, a pattern with the same
+    /// syntax as queue routes.
     pub pattern: String,
-    /// Each once.
+    /// The permissions granted, without duplicates.
     pub permissions: Vec<Permission>,
 }
 
-/// A user. There are no secrets in it.
+/// A user account, without its secrets.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -88,18 +89,18 @@ pub struct Grant {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// Its name.
+    /// User name.
     pub name: String,
-    /// Whether it can show who it is by a password.
+    /// Whether the user can authenticate with a password.
     pub has_password: bool,
-    /// Name of each token, and when it ends, in milliseconds since 1970; 0: not by itself.
+    /// Name and expiry time of each token, in Unix milliseconds; 0 means never.
     pub tokens: Vec<(String, u64)>,
-    /// What it may do.
+    /// The user's permissions.
     pub grants: Vec<Grant>,
 }
 
-/// A secret by which a program shows who it is. It is drawn here, and the cluster gets nothing but its hash:
-/// keep it before it is handed in, so that it is there whatever becomes of the answer.
+/// A secret bearer token for authentication. The client generates it, and the cluster stores only its hash.
+/// Save the token before registering it, so that it survives a lost response.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -114,7 +115,7 @@ pub struct User {
 pub struct Token(String);
 
 impl Token {
-    /// The token of a user with this secret, which nobody else may guess.
+    /// Builds a user's token from a secret, which must be unguessable.
     pub fn new(user: &str, secret: [u8; 32]) -> Self {
         use fmt::Write as _;
         let mut token = String::from("qrt_");
@@ -124,7 +125,7 @@ impl Token {
         Self(format!("{token}_{user}"))
     }
 
-    /// The token, whole: for [`crate::ClientBuilder::token`].
+    /// The full token, for [`crate::ClientBuilder::token`].
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -135,7 +136,7 @@ impl Token {
 }
 
 impl From<String> for Token {
-    /// One that was kept.
+    /// Wraps a previously saved token.
     fn from(token: String) -> Self {
         Self(token)
     }
@@ -147,7 +148,7 @@ impl fmt::Debug for Token {
     }
 }
 
-/// How a client has shown who it is.
+/// The authentication method that a client used.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Proof};
@@ -158,18 +159,19 @@ impl fmt::Debug for Token {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "AuthMethod")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Proof {
-    /// By the password.
+    /// A password.
     Password,
-    /// By the token of this name.
+    /// The token with this name.
     Token(String),
-    /// By the certificate of its connections.
+    /// A TLS client certificate.
     Certificate,
 }
 
-/// A user that is to be created.
+/// Credentials and permissions of a new user.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Grant, NewUser};
@@ -183,15 +185,15 @@ pub enum Proof {
 /// ```
 #[derive(Clone, Default)]
 pub struct NewUser {
-    /// 8 to 256 bytes; `None`: it has none.
+    /// Optional password, 8 to 256 bytes.
     pub password: Option<String>,
-    /// A first token with its name; it does not end by itself.
+    /// Optional initial token and its name. The token does not expire.
     pub token: Option<(String, Token)>,
-    /// What it may do.
+    /// The user's permissions.
     pub grants: Vec<Grant>,
 }
 
-/// Administration of users. The first one has to be an administrator; from then on every call says who asks:
+/// Manages users. The first user must be an administrator. Once it exists, every call must authenticate; see
 /// [`crate::ClientBuilder::token`].
 ///
 /// ```no_run
@@ -214,7 +216,8 @@ impl Users {
         Self { calls }
     }
 
-    /// Draws a token for a user. Nobody knows of it before it is handed in.
+    /// Generates a token locally. It is not valid until registered with [`Users::add_token`] or
+    /// [`Users::create`].
     pub fn new_token(&self, user: &str) -> Token {
         let mut secret = [0; 32];
         self.calls.router.random().fill(&mut secret);
@@ -224,8 +227,8 @@ impl Users {
     /// Creates a user.
     ///
     /// # Errors
-    /// Reasons `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, and `LAST_ADMIN` if it is the
-    /// first user and no administrator; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, or
+    /// `LAST_ADMIN` if the first user is not an administrator; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, user: NewUser) -> Result<(), Error> {
         let request = v1::CreateUserRequest {
             name: name.to_owned(),
@@ -236,29 +239,30 @@ impl Users {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Gives a user permissions besides those that it has.
+    /// Adds permissions to a user.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_USER`, `INVALID`, `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`].
     pub async fn grant(&self, user: &str, grant: Grant) -> Result<(), Error> {
         let grant = vec![self.to_wire(grant)];
         self.update(v1::UpdateUserRequest { name: user.to_owned(), grant, ..Default::default() }).await
     }
 
-    /// Takes permissions from a user that it has for just this pattern.
+    /// Removes permissions from the user's grant with exactly this pattern.
     ///
     /// # Errors
-    /// As [`Users::grant`], and `LAST_ADMIN`.
+    /// Same as [`Users::grant`], plus reason `LAST_ADMIN`.
     pub async fn revoke(&self, user: &str, grant: Grant) -> Result<(), Error> {
         let revoke = vec![self.to_wire(grant)];
         self.update(v1::UpdateUserRequest { name: user.to_owned(), revoke, ..Default::default() }).await
     }
 
-    /// Replaces the password of a user; `None`: it has none any more. A user may change its own, if it has
-    /// shown who it is by the one before.
+    /// Replaces a user's password; `None` removes it. Users can change their own password if they
+    /// authenticated with the current one.
     ///
     /// # Errors
-    /// As [`Users::revoke`].
+    /// Same as [`Users::revoke`].
     pub async fn set_password(&self, user: &str, password: Option<&str>) -> Result<(), Error> {
         let password = Some(password.unwrap_or_default().to_owned());
         self.update(v1::UpdateUserRequest { name: user.to_owned(), password, ..Default::default() }).await
@@ -268,19 +272,20 @@ impl Users {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Deletes a user. Its streams end.
+    /// Deletes a user and closes the user's streams.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_USER`, `PERMISSION_DENIED`, `LAST_ADMIN`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `PERMISSION_DENIED` or `LAST_ADMIN`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn delete(&self, user: &str) -> Result<(), Error> {
         let request = v1::DeleteUserRequest { name: user.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// All users by name.
+    /// Lists all users, sorted by name.
     ///
     /// # Errors
-    /// Reason `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<User>, Error> {
         let mut users: Vec<User> = Vec::new();
         loop {
@@ -293,11 +298,12 @@ impl Users {
         }
     }
 
-    /// Lets a user show itself by a token. `ttl`: how long it holds, in whole milliseconds; `None`: until it
-    /// is revoked.
+    /// Registers a token for a user. `ttl` is its lifetime, with millisecond precision; `None` means until
+    /// revoked.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_USER`, `INVALID`, `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `INVALID` or `PERMISSION_DENIED`; [`Error::NoLeader`];
+    /// [`Error::Unknown`].
     pub async fn add_token(
         &self,
         user: &str,
@@ -312,16 +318,17 @@ impl Users {
     /// Revokes a token. Streams that were opened with it end within 2 s.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_USER`, `PERMISSION_DENIED`, `LAST_ADMIN`; [`Error::NoLeader`]; [`Error::Unknown`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER`, `PERMISSION_DENIED` or `LAST_ADMIN`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn revoke_token(&self, user: &str, name: &str) -> Result<(), Error> {
         let request = v1::RevokeTokenRequest { user: user.to_owned(), name: name.to_owned() };
         self.calls.change(request).await.map(drop)
     }
 
-    /// The user that this client shows itself as, and how; `None` if there are no users.
+    /// Returns the authenticated user and the authentication method; `None` if no users exist.
     ///
     /// # Errors
-    /// Reason `UNAUTHENTICATED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNAUTHENTICATED`; [`Error::NoLeader`].
     pub async fn who_am_i(&self) -> Result<Option<(User, Proof)>, Error> {
         let v1::WhoAmIResponse { user, token, certificate } = self.calls.read(v1::WhoAmIRequest {}).await?;
         let by = match (certificate, token.is_empty()) {
@@ -332,11 +339,10 @@ impl Users {
         Ok(user.map(|user| (user_in(user), by)))
     }
 
-    /// Whether a user may do something in the client's namespace, to a queue, a subject or a key of this
-    /// name.
+    /// Checks whether a user has a permission on the named queue, subject or key in the client's namespace.
     ///
     /// # Errors
-    /// Reasons `UNKNOWN_USER`, `PERMISSION_DENIED`; [`Error::NoLeader`].
+    /// [`Error::Refused`] with reason `UNKNOWN_USER` or `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn can(
         &self,
         user: &str,
@@ -366,12 +372,13 @@ impl Users {
 }
 
 impl Grant {
-    /// For queues of the client's namespace: a name, or its beginning and a `*`.
+    /// Creates a grant on queues in the client's namespace. The pattern is an exact name or a prefix followed
+    /// by `*`.
     pub fn queue(pattern: impl Into<String>, permissions: impl IntoIterator<Item = Permission>) -> Self {
         Self { pattern: pattern.into(), permissions: permissions.into_iter().collect(), ..Self::default() }
     }
 
-    /// For everything, users and members included.
+    /// Creates a cluster administrator grant, which includes managing users and members.
     pub fn admin() -> Self {
         Self { namespace: "*".into(), ..Self::queue("*", [Permission::Admin]) }
     }
@@ -387,7 +394,7 @@ const PERMISSIONS: [(Permission, v1::Permission, &str); 6] = [
 ];
 
 impl Permission {
-    /// Each there is.
+    /// Iterates over all permissions.
     pub fn all() -> impl Iterator<Item = Self> {
         PERMISSIONS.into_iter().map(|(one, ..)| one)
     }
@@ -409,7 +416,7 @@ impl FromStr for Permission {
     fn from_str(text: &str) -> Result<Self, String> {
         let names = || PERMISSIONS.map(|(.., name)| name).join(", ");
         let found = PERMISSIONS.into_iter().find(|(.., name)| *name == text);
-        found.map(|(one, ..)| one).ok_or_else(|| format!("a permission is one of {}", names()))
+        found.map(|(one, ..)| one).ok_or_else(|| format!("permission must be one of {}", names()))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Wakes producers when their messages are due. The runtime's timer rounds up to a millisecond, which would
-//! count as the broker's; a thread that sleeps does not.
+//! Wakes rate-limited producers when a message is due. It uses a sleeping thread because the runtime's timer
+//! rounds up to a millisecond, which would be counted as broker latency.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,5 @@
-//! What the load asks of a broker. Generic rather than boxed, since it happens for every message.
+//! Traits that connect the load generator to a broker. They are generic, not boxed, because they are called
+//! for every message.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -7,45 +8,44 @@ use bytes::Bytes;
 
 /// Connects producers and consumers.
 pub trait Broker {
-    /// What may go wrong with it.
+    /// Error type of the broker's client.
     type Error: Display + Send;
     /// See [`Producer`].
     type Producer: Producer<Error = Self::Error>;
     /// See [`Consumer`].
     type Consumer: Consumer<Error = Self::Error>;
 
-    /// The producer of this index, from 0.
+    /// Connects the producer with this zero-based index.
     fn producer(&self, index: usize) -> impl Future<Output = Result<Self::Producer, Self::Error>> + Send;
 
-    /// The consumer of this index, from 0.
+    /// Connects the consumer with this zero-based index.
     fn consumer(&self, index: usize) -> impl Future<Output = Result<Self::Consumer, Self::Error>> + Send;
 }
 
-/// Hands messages in.
+/// Publishes messages.
 pub trait Producer: Send + 'static {
-    /// What may go wrong.
+    /// Error type of the broker's client.
     type Error: Display + Send;
-    /// Ends when the broker has confirmed the message.
+    /// Future that resolves when the broker has confirmed the message.
     type Confirm: Future<Output = Result<(), Self::Error>> + Send + Unpin + 'static;
 
-    /// Hands a message over, without waiting for its confirmation. A producer that refuses one is asked for
-    /// no other.
+    /// Sends a message without waiting for its confirmation. Not called again after an error.
     fn send(&mut self, body: Bytes) -> impl Future<Output = Result<Self::Confirm, Self::Error>> + Send;
 
-    /// The orderly end, after the last confirmation.
+    /// Closes the producer after the last confirmation.
     fn finish(self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
-/// Takes messages and acknowledges each one.
+/// Receives and acknowledges messages.
 pub trait Consumer: Send + 'static {
-    /// What may go wrong.
+    /// Error type of the broker's client.
     type Error: Display + Send;
-    /// A message, with what it is acknowledged by.
+    /// A received message and its acknowledgement handle.
     type Delivery: Send;
 
-    /// Waits for a message, and adds it and those that have arrived already to the batch, also where it then
-    /// fails. False at the end, after which nothing comes any more; after an error something may. Cancel
-    /// safe: a future that is dropped has added nothing and lost nothing.
+    /// Waits for a message, then appends it and all buffered messages to `batch`, even if an error follows.
+    /// Returns false at the end of the stream; after an error, more messages may arrive. Cancel safe: a
+    /// dropped future adds and loses nothing.
     fn next(
         &mut self,
         batch: &mut Vec<Self::Delivery>,
@@ -54,29 +54,29 @@ pub trait Consumer: Send + 'static {
     /// Body of a message.
     fn body(delivery: &Self::Delivery) -> &[u8];
 
-    /// Where the broker tells it: the message's place in its queue, from 1. The order of a producer's
-    /// messages is judged by it, since a message may be received late, or again.
+    /// The message's one-based queue position, if the broker reports it. Ordering is checked by position,
+    /// because a message may be delivered late or redelivered.
     fn position(_delivery: &Self::Delivery) -> Option<u64> {
         None
     }
 
-    /// Hands in an acknowledgement for each, and leaves the batch empty.
+    /// Sends an acknowledgement for each message and clears the batch.
     fn ack(
         &mut self,
         batch: &mut Vec<Self::Delivery>,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// How many acknowledgements were answered so far. `None` counts them when they are handed in.
+    /// Number of acknowledgements confirmed so far. If `None`, they are counted when sent.
     fn answered(&self) -> Option<u64> {
         None
     }
 
-    /// Waits until all of them are answered, where the broker does that, and returns what became of those
-    /// that failed.
+    /// Waits until all acknowledgements are confirmed, if the broker supports that, and returns the errors of
+    /// those that failed.
     fn settle(&mut self) -> impl Future<Output = Result<Vec<Self::Error>, Self::Error>> + Send {
         async { Ok(Vec::new()) }
     }
 
-    /// The orderly end.
+    /// Closes the consumer.
     fn finish(self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }

@@ -1,4 +1,4 @@
-//! The consumers of a run.
+//! Consumer tasks of a benchmark run: receive, verify and acknowledge messages.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl<C: Consumer> One<C> {
                 Ok(true) => {}
                 Ok(false) => {
                     if self.tally.errors == 0 {
-                        self.tally.failed("receiving", &"the consumer has come to its end");
+                        self.tally.failed("receiving", &"the consumer ended unexpectedly");
                     }
                     break;
                 }
@@ -127,7 +127,7 @@ impl<C: Consumer> One<C> {
         let phase = &*self.phase;
         let payload = Payload::decode(C::body(delivery));
         let Some(payload) = payload.filter(|payload| payload.producer < phase.load.producers) else {
-            self.tally.failed("receiving", &"a message that no producer of this run sent");
+            self.tally.failed("receiving", &"received a message that this run did not publish");
             return false;
         };
         if !phase.tracker.received(payload.producer, payload.seq) {

@@ -1,4 +1,4 @@
-//! What a run goes through: a load that lasts for its time, and a backlog that is made and then drained.
+//! Benchmark scenarios: a timed run, and building then draining a backlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// Looking at thousands of producers takes its time itself.
 const LOOK_OF_EACH: Duration = Duration::from_micros(5);
 
-/// A load at work. Nothing of it runs on when it is dropped.
+/// A running benchmark. Dropping it stops all its tasks.
 pub struct Run {
     phase: Arc<Phase>,
     /// Those that are at work.
@@ -32,21 +32,21 @@ pub struct Run {
     arrived: bool,
 }
 
-/// What came out of a run.
+/// Results of a run.
 pub struct Outcome {
-    /// Of all producers.
+    /// Totals of all producers.
     pub published: Tally,
-    /// Of all consumers.
+    /// Totals of all consumers.
     pub received: Tally,
-    /// What the check found.
+    /// Results of the delivery check.
     pub findings: Findings,
 }
 
 impl Run {
-    /// Starts producers alone, which last for the load's time.
+    /// Starts only producers, which run for the configured duration.
     ///
     /// # Errors
-    /// A producer cannot be connected.
+    /// Fails if a producer cannot connect.
     pub async fn publish<B: Broker>(broker: &B, load: Load) -> Result<Self, B::Error> {
         let producers = producers(broker, load.producers).await?;
         // Everything is connected: only now does time count.
@@ -56,7 +56,7 @@ impl Run {
     /// Starts producers and consumers.
     ///
     /// # Errors
-    /// A producer or a consumer cannot be connected.
+    /// Fails if a producer or consumer cannot connect.
     pub async fn pipeline<B: Broker>(broker: &B, load: Load) -> Result<Self, B::Error> {
         let mut connected = Vec::new();
         for index in 0..load.consumers as usize {
@@ -84,12 +84,12 @@ impl Run {
         Self { phase, producers: running, published: Tally::default(), consumers: None, arrived: false }
     }
 
-    /// When the load began, and when it is measured.
+    /// The run's start time and measurement window.
     pub fn clock(&self) -> Clock {
         self.phase.clock
     }
 
-    /// Waits until the producers are done and everything confirmed was received, or nothing comes any more.
+    /// Waits until the producers finish and every confirmed message is received, or deliveries time out.
     pub async fn arrived(&mut self) {
         self.published.add(join(std::mem::take(&mut self.producers)).await);
         if self.consumers.is_some() {
@@ -111,7 +111,7 @@ impl Run {
         }
     }
 
-    /// Ends the consumers, once everything has [arrived](Self::arrived).
+    /// Stops the consumers once everything has [arrived](Self::arrived), and returns the results.
     pub async fn finish(mut self) -> Outcome {
         if !self.arrived {
             self.arrived().await;
@@ -124,14 +124,14 @@ impl Run {
     }
 }
 
-/// Messages that wait to be taken.
+/// A backlog of published messages waiting to be consumed.
 pub struct Backlog(Run);
 
 impl Backlog {
-    /// Has so many messages confirmed, all producers together.
+    /// Publishes this many messages across all producers and waits for their confirmations.
     ///
     /// # Errors
-    /// A producer cannot be connected.
+    /// Fails if a producer cannot connect.
     pub async fn make<B: Broker>(broker: &B, load: Load, messages: u64) -> Result<Self, B::Error> {
         let producers = producers(broker, load.producers).await?;
         let phase = Phase { total: Some(messages), ..Phase::new(load, Clock::open_end()) };
@@ -140,10 +140,10 @@ impl Backlog {
         Ok(Self(run))
     }
 
-    /// Starts consumers. Each begins when it is connected: some brokers deliver from then on.
+    /// Starts consumers. Each starts as soon as it connects, because some brokers deliver immediately.
     ///
     /// # Errors
-    /// A consumer cannot be connected.
+    /// Fails if a consumer cannot connect.
     pub async fn drain<B: Broker>(self, broker: &B) -> Result<Run, B::Error> {
         let Self(run) = self;
         let mut consumers = Consumers::default();

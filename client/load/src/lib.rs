@@ -1,9 +1,9 @@
-//! A load of producers and consumers for any broker: it measures, and checks that what was confirmed arrives.
-//! `quorate bench` and the comparison with other brokers (`bench/rivals`) give it their connections as a
-//! [`Broker`], and print what comes out.
+//! Broker-independent load generator. It measures throughput and latency, and verifies that every confirmed
+//! message is delivered. `quorate bench` and the broker comparison (`bench/rivals`) implement [`Broker`] and
+//! print the results.
 //!
-//! Every message says in its first bytes who sent it, its number and when. A [`Run`] lasts for its time,
-//! alone or with consumers; a [`Backlog`] is made first and then drained.
+//! Each body starts with its producer, sequence number and send time. A [`Run`] lasts a fixed time, with or
+//! without consumers; a [`Backlog`] is published first and then drained.
 
 mod alarm;
 mod broker;

@@ -1,4 +1,4 @@
-//! Runs against queues in memory, sound ones and such that break their promises.
+//! Tests the load generator against in-memory queues, both correct and deliberately faulty.
 
 use std::collections::VecDeque;
 use std::future::{Ready, ready};

@@ -1,11 +1,11 @@
-//! What a message of a run says in its first bytes.
+//! Encodes the producer, sequence number and send time at the start of each message body.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-/// Producer, sequence number, time of sending: the least that a body can be.
+/// Minimum body size: the producer, sequence number and send time.
 pub const BYTES_MIN: usize = 20;
 
 /// What bodies are filled with: something that no transport compresses to nothing. Each begins elsewhere in
@@ -20,19 +20,19 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 const NOISE_BYTES: usize = 64 * 1024;
 
-/// The beginning of a body.
+/// The header at the start of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Payload {
-    /// Counted from 0.
+    /// Zero-based producer index.
     pub producer: u32,
-    /// Counted from 0 in each producer.
+    /// Zero-based sequence number within the producer.
     pub seq: u64,
-    /// Since the load began.
+    /// Send time, relative to the start of the run.
     pub sent: Duration,
 }
 
 impl Payload {
-    /// A body of this length, at least [`BYTES_MIN`].
+    /// Encodes a body of `size` bytes, or [`BYTES_MIN`] if that is larger.
     pub fn encode(self, size: usize) -> Bytes {
         let mut body = BytesMut::with_capacity(size);
         body.put_u32_le(self.producer);
@@ -49,7 +49,7 @@ impl Payload {
         body.freeze()
     }
 
-    /// `None` if this is no message of a run.
+    /// Decodes the header; `None` if the body is too short.
     pub fn decode(body: &[u8]) -> Option<Self> {
         let (producer, rest) = body.split_first_chunk::<4>()?;
         let (seq, rest) = rest.split_first_chunk::<8>()?;

@@ -1,4 +1,4 @@
-//! The load of a run, its clock, and what its tasks share.
+//! Load parameters, timing and the state shared by a run's tasks.
 
 use std::time::Duration;
 
@@ -10,38 +10,39 @@ use crate::tracker::Tracker;
 /// Longer than any run takes.
 const FOR_EVER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What is asked of a broker.
+/// Parameters of a benchmark run.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// How many producers.
+    /// Number of producers.
     pub producers: u32,
-    /// How many consumers, where there are any.
+    /// Number of consumers, in scenarios that use them.
     pub consumers: u32,
-    /// Most messages that a producer has without a confirmation. `None` where the producers see to that
-    /// themselves: theirs let `send` wait.
+    /// Maximum unconfirmed messages per producer. `None` if the producer applies its own backpressure in
+    /// `send`.
     pub window: Option<u32>,
-    /// Bytes of a body, at least [`crate::BYTES_MIN`].
+    /// Body size in bytes, at least [`crate::BYTES_MIN`].
     pub size: usize,
-    /// Messages a second, all producers together; `None` as fast as it goes.
+    /// Total messages per second across all producers; `None` means unlimited.
     pub rate: Option<u64>,
-    /// Producers with consumers hold back while so many messages are on their way; `None` never.
+    /// In runs with consumers, producers pause while this many messages are undelivered; `None` means no
+    /// limit.
     pub waiting: Option<u32>,
-    /// How long the load runs before it is measured.
+    /// Warm-up time before measurement starts.
     pub warmup: Duration,
-    /// How long it is measured.
+    /// Duration of the measurement.
     pub measured: Duration,
-    /// How long nothing may arrive before what is missing counts as lost.
+    /// Idle timeout after which undelivered messages count as lost.
     pub patience: Duration,
 }
 
-/// When a run begins, when it begins to count, and when it ends.
+/// Start time and measurement window of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// The load begins.
+    /// Start of the run.
     pub start: Instant,
-    /// The measured part begins.
+    /// Start of the measurement.
     pub from: Instant,
-    /// It ends, and so does the load.
+    /// End of the measurement and of the run.
     pub to: Instant,
 }
 
@@ -59,7 +60,7 @@ impl Clock {
         Self { start, from: start, to: start + FOR_EVER }
     }
 
-    /// Whether what happens now is measured.
+    /// Whether `at` is within the measurement window.
     pub fn counts(&self, at: Instant) -> bool {
         at >= self.from && at < self.to
     }

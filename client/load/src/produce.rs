@@ -1,4 +1,4 @@
-//! The producers of a run.
+//! Producer tasks of a benchmark run: publish messages and time their confirmations.
 
 use std::fmt::Display;
 use std::pin::pin;

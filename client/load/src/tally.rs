@@ -1,34 +1,34 @@
-//! What the tasks of a run count and time.
+//! Message counts, errors and latency histograms of a run.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Counts, times and errors of a task, and of all tasks together.
+/// Counts, latencies and errors of one task, or of several merged.
 pub struct Tally {
-    /// Messages in the measured time: confirmed ones of producers, acknowledged ones of consumers.
+    /// Messages confirmed (producers) or acknowledged (consumers) in the measurement window.
     pub messages: u64,
     /// Acknowledgements that failed.
     pub failed_settles: u64,
-    /// How much went wrong.
+    /// Number of errors.
     pub errors: u64,
-    /// What went wrong first.
+    /// The first error.
     pub error: Option<String>,
     /// Microseconds.
     times: Histogram<u64>,
 }
 
-/// Of times in microseconds.
+/// Latency percentiles, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Percentiles {
     /// The median.
     pub p50: u64,
-    /// 99 of 100 took no longer.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 999 of 1,000 took no longer.
+    /// The 99.9th percentile.
     pub p999: u64,
-    /// The longest.
+    /// The maximum.
     pub max: u64,
 }
 
@@ -42,18 +42,18 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Records a time.
+    /// Records a latency.
     pub fn record(&mut self, time: Duration) {
         self.times.saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1));
     }
 
-    /// Notes an error, and what was being done.
+    /// Records an error and the operation that failed.
     pub fn failed(&mut self, doing: &str, error: &dyn Display) {
         self.errors += 1;
         self.error.get_or_insert_with(|| format!("{doing}: {error:#}"));
     }
 
-    /// Adds what another task counted.
+    /// Merges another tally into this one.
     pub fn add(&mut self, other: Self) {
         self.messages += other.messages;
         self.failed_settles += other.failed_settles;
@@ -62,7 +62,7 @@ impl Tally {
         let _ = self.times.add(&other.times); // the bounds are the same
     }
 
-    /// Of the times in the measured part; `None` where nothing was timed.
+    /// Latency percentiles of the measurement window; `None` if nothing was recorded.
     pub fn percentiles(&self) -> Option<Percentiles> {
         let at = |quantile| self.times.value_at_quantile(quantile);
         let of = || Percentiles { p50: at(0.5), p99: at(0.99), p999: at(0.999), max: self.times.max() };

@@ -1,5 +1,4 @@
-//! What a run is checked by: that every confirmed message is received, whether once, and in the order of its
-//! producer.
+//! Delivery check: detects lost, duplicated and reordered messages for each producer.
 
 use parking_lot::Mutex;
 
@@ -18,16 +17,16 @@ struct One {
     disordered: u64,
 }
 
-/// What the check of a run found, in messages.
+/// Results of the delivery check, as message counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Confirmed ones.
+    /// Messages confirmed by the broker.
     pub confirmed: u64,
-    /// Confirmed ones that were never received; all of them where nobody consumes.
+    /// Confirmed messages never received; all of them in a run without consumers.
     pub missing: u64,
-    /// Deliveries of what had been received before. That is allowed wherever delivery is "at least once".
+    /// Duplicate deliveries, which at-least-once delivery permits.
     pub repeated: u64,
-    /// First deliveries that were not in their producer's order, where the broker tells positions.
+    /// First deliveries out of their producer's order, if the broker reports positions.
     pub disordered: u64,
 }
 
@@ -110,8 +109,8 @@ impl Tracker {
 }
 
 impl Findings {
-    /// Whether everything confirmed was received exactly once and in order. A message may come again only
-    /// where its acknowledgement failed.
+    /// Whether every confirmed message was received exactly once and in order. One duplicate is allowed per
+    /// failed acknowledgement.
     pub fn exactly_once_in_order(&self, failed_settles: u64) -> bool {
         self.missing == 0 && self.repeated <= failed_settles && self.disordered == 0
     }

@@ -1,10 +1,10 @@
-//! The cluster as its nodes see it.
+//! Response types for cluster membership, status, audit and version requests.
 
 use std::time::Duration;
 
 use quorate_proto::v1;
 
-/// Who the members are and who leads, as one node knows it.
+/// The cluster's members and leader, as seen by one node.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -17,15 +17,15 @@ use quorate_proto::v1;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// Its members.
+    /// All members.
     pub members: Vec<Member>,
     /// Id of the leader, if the node knows one.
     pub leader_id: Option<u64>,
 }
 
-/// An administrative act.
+/// An audit event: one administrative operation recorded in the audit log.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -36,23 +36,24 @@ pub struct Members {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "AuditEvent")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Act {
-    /// Acts are counted.
+    /// Sequence number of the event.
     pub number: u64,
-    /// When, by the cluster's clock, in milliseconds since 1970.
+    /// Event time, in Unix milliseconds (cluster clock).
     pub time_ms: u64,
-    /// By whom; empty: there were no users.
+    /// User who made the request; empty if authentication was disabled.
     pub user: String,
-    /// Name of the token that was shown; empty: it was the password or a certificate.
+    /// Name of the token used to authenticate; empty for a password or certificate.
     pub token: String,
-    /// What was done, such as `create-queue`.
+    /// Operation name, such as `create-queue`.
     pub act: String,
-    /// Where; empty: it concerns the cluster.
+    /// Namespace of the operation; empty for cluster-wide operations.
     pub namespace: String,
-    /// What it was done to.
+    /// Object that the operation targeted.
     pub subject: String,
-    /// False: it was refused, and changed nothing.
+    /// False if the operation was rejected and changed nothing.
     pub done: bool,
 }
 
@@ -76,19 +77,19 @@ impl Act {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, which no other member ever had.
+    /// Member id, which is never reused.
     pub id: u64,
-    /// Its name.
+    /// Member name.
     pub name: String,
-    /// `host:port` of its client API.
+    /// Address of the client API, as `host:port`.
     pub client_addr: String,
-    /// `host:port` at which other nodes reach it.
+    /// Address of the peer API, as `host:port`.
     pub peer_addr: String,
-    /// False while a new member has not caught up yet.
+    /// Whether the member votes; false while a new member is catching up.
     pub voter: bool,
 }
 
-/// What a replica does in its cluster.
+/// A replica's Raft role.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Role};
@@ -102,22 +103,22 @@ pub struct Member {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Role {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It follows a leader.
+    /// A voting member that replicates from the leader.
     Follower,
-    /// A new member that has not caught up yet.
+    /// A new, non-voting member that is catching up.
     Learner,
-    /// It has no leader and asks for votes.
+    /// A member that has no leader and is requesting votes.
     Candidate,
-    /// It did not answer in time.
+    /// The member did not respond in time.
     Unreachable,
-    /// One that this version of the client does not know.
+    /// A value unknown to this client version.
     #[default]
     Unknown,
 }
 
-/// How a replica's disk is.
+/// Health of a replica's disk.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, DiskState, Error};
@@ -133,23 +134,24 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DiskState {
-    /// There is room.
+    /// There is enough free space.
     Ok,
-    /// Close to the reserve: such a node lets another one lead.
+    /// Free space is close to the reserve; the node hands over leadership.
     Low,
-    /// Below the reserve: it does not count for the majority with room.
+    /// Free space is below the reserve; the node does not count toward the majority that must have free
+    /// space.
     Short,
-    /// A store waits for room.
+    /// Writes are blocked until disk space is available.
     Waiting,
-    /// The log does not go on.
+    /// Log writes are making no progress.
     Stalled,
-    /// Nobody said, or it is one that this version of the client does not know.
+    /// Not reported, or unknown to this client version.
     #[default]
     Unknown,
 }
 
-/// A replica's own account; of one that is [unreachable](Role::Unreachable) only names, id and address are
-/// known. Indexes are those of its log; 0 means none yet.
+/// Status reported by one replica. For an [unreachable](Role::Unreachable) replica, only the name, id and
+/// address are known. Indexes refer to its Raft log; 0 means none yet.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -162,61 +164,61 @@ pub enum DiskState {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Name of its node.
+    /// Node name.
     pub name: String,
-    /// Id of its node.
+    /// Node id.
     pub id: u64,
-    /// Its shard.
+    /// Shard (Raft group) number.
     pub shard: u32,
-    /// What it does.
+    /// Raft role.
     pub role: Role,
-    /// Its term.
+    /// Current Raft term.
     pub term: u64,
-    /// The last entry of its log.
+    /// Index of the last log entry.
     pub last: u64,
-    /// Up to here the log is committed.
+    /// Commit index.
     pub committed: u64,
-    /// Up to here it is applied.
+    /// Index of the last entry applied to the state.
     pub applied: u64,
-    /// Up to here the state is on disk.
+    /// Index up to which the state is flushed to disk.
     pub flushed: u64,
-    /// Up to here the log is gone.
+    /// Index up to which the log has been purged.
     pub purged: u64,
-    /// The entry after which `digest` was taken.
+    /// Index at which `digest` was computed.
     pub digest_index: u64,
     /// Digest of the state, in hexadecimal.
     pub digest: String,
-    /// `host:port` of its client API.
+    /// Address of the client API, as `host:port`.
     pub client_addr: String,
-    /// What is free on the file system of the data directory.
+    /// Free space on the file system of the data directory.
     pub disk_free_bytes: u64,
-    /// What can still be stored, where that is tightest: on the disk, or in the log or the state below their
-    /// bounds.
+    /// Available space: the lowest of free disk space and the space left under the size limits of the log and
+    /// the state.
     pub room_bytes: u64,
-    /// How much of that is kept for what makes room, such as settling.
+    /// Part of the available space reserved for operations that free space, such as acknowledgements.
     pub reserve_bytes: u64,
-    /// How its disk is.
+    /// Disk health.
     pub disk: DiskState,
-    /// For so long nothing of what waits for the log's disk got there, in whole milliseconds.
+    /// How long pending log writes have made no progress, with millisecond precision.
     pub log_stalled: Duration,
-    /// False while a new member has not caught up yet.
+    /// Whether the member votes; false while a new member is catching up.
     pub voter: bool,
-    /// It lets others lead, see [`Cluster::drain`](crate::Cluster::drain).
+    /// Whether the member is drained and avoids leadership; see [`Cluster::drain`](crate::Cluster::drain).
     pub drained: bool,
-    /// How far its wall clock is ahead, at least, of replicated time, in milliseconds; 0 where the
-    /// difference is less than the time that it took to ask. A node that has just started, and does not know
-    /// that time yet, compares with its own clock.
+    /// Lower bound on how far the node's wall clock is ahead of the cluster clock, in milliseconds; 0 if the
+    /// skew is less than the request's round trip. A node that has just started and does not know the cluster
+    /// time yet compares with its own clock.
     pub clock_ahead_ms: i64,
-    /// How often the cluster was recovered or restored, as this replica knows: each time, acknowledged data
-    /// may have been lost. See [`Cluster::recover`](crate::Cluster::recover).
+    /// Number of disaster recoveries and restores known to this replica. Each may have lost acknowledged
+    /// data. See [`Cluster::recover`](crate::Cluster::recover).
     pub data_loss_epoch: u64,
-    /// Bytes of the file of its state.
+    /// Size of the state file.
     pub state_bytes: u64,
-    /// Of these, bytes of free pages, which a compaction gives back to the file system.
+    /// Size of the free pages in the state file, which compaction returns to the file system.
     pub state_free_bytes: u64,
 }
 
-/// What a node reports of itself when a problem is investigated. The texts are for people, and may change.
+/// Diagnostic output of one node. The text is human-readable and its format may change.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -229,17 +231,17 @@ pub struct ReplicaStatus {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// The release of its program.
+    /// Release version of the node's binary.
     pub program: String,
-    /// The settings that it was started with, without credentials in URLs.
+    /// Settings that the node was started with, with credentials removed from URLs.
     pub settings: String,
-    /// The last lines of its log since its start, at most 1 MiB.
+    /// Most recent log lines since the node started, at most 1 MiB.
     pub log: String,
-    /// Its metrics, as OpenMetrics.
+    /// Metrics in OpenMetrics text format.
     pub metrics: String,
 }
 
-/// A member, when it is to be decided who goes on after most of them were lost.
+/// A member's status as a candidate for disaster recovery after the loss of a majority.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -252,13 +254,13 @@ pub struct Diagnosis {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survivor {
-    /// Its id.
+    /// Member id.
     pub id: u64,
-    /// Its name.
+    /// Member name.
     pub name: String,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub voter: bool,
-    /// Term and index of the last entry of its log; `None` if it does not answer.
+    /// Term and index of the member's last log entry; `None` if it is unreachable.
     pub last: Option<(u64, u64)>,
 }
 
@@ -269,7 +271,7 @@ impl Survivor {
     }
 }
 
-/// Which version of the replicated data is active, and which ones the members' programs read and write.
+/// The active data format version, and the versions that each member can read and write.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -282,13 +284,13 @@ impl Survivor {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
-    /// What leaders write, or an earlier one.
+    /// The active version. Leaders write this version or an earlier one.
     pub active: u32,
-    /// What the members' programs said of themselves last.
+    /// Versions that each member last reported.
     pub members: Vec<MemberVersions>,
 }
 
-/// The versions of one member's program.
+/// Data format versions that one member supports.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -301,15 +303,15 @@ pub struct Versions {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberVersions {
-    /// The member's id.
+    /// Member id.
     pub id: u64,
-    /// The member's name.
+    /// Member name.
     pub name: String,
-    /// The earliest version that it reads.
+    /// Lowest version that the member can read.
     pub reads_from: u32,
-    /// The latest version that it reads.
+    /// Highest version that the member can read.
     pub reads_to: u32,
-    /// It writes up to this one.
+    /// Highest version that the member can write.
     pub writes: u32,
 }
 

@@ -1,11 +1,11 @@
-//! Messages of a subscription as they are.
+//! Response types for peeking at and tracing messages.
 
 use bytes::Bytes;
 use quorate_proto::v1;
 
 use crate::message::{self, Meta};
 
-/// Where a message stands in a subscription.
+/// State of a message in one subscription.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, MessageState, Peek};
@@ -18,23 +18,23 @@ use crate::message::{self, Meta};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MessageState {
-    /// It can be handed out.
+    /// Available for delivery.
     Ready,
-    /// A consumer holds it.
+    /// Delivered to a consumer and not yet settled.
     Leased,
-    /// It is not due yet.
+    /// Scheduled for later delivery.
     Delayed,
-    /// It failed and waits for its backoff.
+    /// Failed and waiting for its retry backoff.
     Retrying,
-    /// It was set aside.
+    /// Parked (dead-lettered) until it is redriven or discarded.
     Parked,
-    /// It is done.
+    /// Finished: the subscription will not deliver it again.
     Done,
-    /// One that this version of the client does not know, by its number on the wire.
+    /// A value unknown to this client version, with its protobuf number.
     Other(i32),
 }
 
-/// Messages that [`crate::Queues::peek`] found, in the order of their positions.
+/// One page of messages returned by [`crate::Queues::peek`], in position order.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Peek};
@@ -51,13 +51,13 @@ pub enum MessageState {
 pub struct Peeked {
     /// The messages.
     pub messages: Vec<PeekedMessage>,
-    /// Where to go on; 0 when the end of the queue was reached.
+    /// `from_position` for the next page; 0 at the end of the queue.
     pub next_position: u64,
-    /// The moment: after this entry of the log.
+    /// Raft log index of the state that this response reflects.
     pub applied_index: u64,
 }
 
-/// A message as a subscription sees it.
+/// A message and its delivery state in one subscription.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, MessageState, Peek};
@@ -72,33 +72,33 @@ pub struct Peeked {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeekedMessage {
-    /// Its position in the queue.
+    /// Position in the queue.
     pub position: u64,
-    /// Where it stands.
+    /// Delivery state.
     pub state: MessageState,
-    /// It is parked with its key only: it waits for what was parked before it.
+    /// Whether the message is parked only because an earlier message with its key is parked.
     pub with_key: bool,
-    /// Failures so far, plus one.
+    /// Attempt number: failures so far, plus one.
     pub attempt: u32,
-    /// When it was published, in milliseconds since 1970 by the cluster's clock.
+    /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
-    /// Token of its lease, if it is leased.
+    /// Lease token, if the message is leased.
     pub token: Option<u64>,
-    /// Who holds it, by the consumer's name for people; empty if nobody does, or it gave none.
+    /// Display name of the consumer that holds the lease; empty if there is none or it has no name.
     pub consumer: String,
-    /// When its lease ends, or it is due or ready again, in milliseconds since 1970 by the cluster's clock.
+    /// Time at which the lease, delay or backoff ends, in Unix milliseconds (cluster clock).
     pub due_at_ms: Option<u64>,
-    /// Id, key, subject, headers and the like.
+    /// Id, key, subject, headers and other metadata.
     pub meta: Meta,
     /// MIME type of the body; empty means unspecified.
     pub content_type: String,
     /// The body.
     pub body: Bytes,
-    /// Its last failures that left a reason, the oldest first; at most 8.
+    /// The most recent failures that have a reason, oldest first; at most 8.
     pub failures: Vec<MessageFailure>,
 }
 
-/// Why an attempt at a message failed.
+/// A failed delivery attempt.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Peek};
@@ -113,11 +113,11 @@ pub struct PeekedMessage {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageFailure {
-    /// When, in milliseconds since 1970 by the cluster's clock.
+    /// Failure time, in Unix milliseconds (cluster clock).
     pub failed_at_ms: u64,
-    /// Which attempt, from 1.
+    /// Attempt number, starting at 1.
     pub attempt: u32,
-    /// What its consumer said.
+    /// Reason given by the consumer.
     pub reason: String,
 }
 
@@ -147,7 +147,7 @@ impl MessageState {
     }
 }
 
-/// Something that became of a message, as [`crate::Queues::trace`] tells it.
+/// One event in a message's history, returned by [`crate::Queues::trace`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -160,23 +160,23 @@ impl MessageState {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageEvent {
-    /// When, by the cluster's clock, in milliseconds since 1970.
+    /// Event time, in Unix milliseconds (cluster clock).
     pub time_ms: u64,
-    /// What, such as `published`, `leased` or `acknowledged`.
+    /// Event type, such as `published`, `leased` or `acknowledged`.
     pub event: String,
-    /// The subscription; empty: all of them, or one that was deleted.
+    /// Subscription name; empty if the event applies to all subscriptions or to a deleted one.
     pub subscription: String,
-    /// Id of the consumer that had the message; 0: it is about no lease.
+    /// Id of the consumer that held the lease; 0 if the event involves no lease.
     pub consumer: u64,
-    /// Token of that lease.
+    /// Token of the lease.
     pub token: u64,
-    /// Number of that attempt.
+    /// Attempt number of the lease.
     pub attempt: u32,
-    /// Name of that consumer, or of the producer session in which the message was published.
+    /// Name of the consumer, or of the producer session that published the message.
     pub name: String,
-    /// Whose request it was; empty: there are no users, or it was nobody's.
+    /// User who made the request; empty if authentication is disabled or no user caused the event.
     pub user: String,
-    /// Why it failed or was parked, if that was said.
+    /// Reason for the failure or park, if one was given.
     pub reason: String,
 }
 

@@ -1,5 +1,5 @@
-//! What the cluster answers to questions, in the client's own types: the wire ends in the `from_wire` beside
-//! each.
+//! Public response types. Each is converted from protobuf by its `from_wire`, so generated types never appear
+//! in the public API.
 
 mod cluster;
 mod message;

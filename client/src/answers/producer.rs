@@ -1,10 +1,10 @@
-//! Producer sessions as they are.
+//! Response type for listing producer sessions.
 
 use std::time::Duration;
 
 use quorate_proto::v1;
 
-/// A producer session that the cluster remembers.
+/// A producer session stored in the cluster.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -17,17 +17,17 @@ use quorate_proto::v1;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerSession {
-    /// Its name.
+    /// Session name.
     pub name: String,
-    /// Counts how often it was opened.
+    /// Number of times the session has been opened.
     pub epoch: u64,
-    /// How many messages it has published.
+    /// Last sequence number, which equals the number of messages published.
     pub last_seq: u64,
-    /// Up to this one its producer has said that it has the receipts.
+    /// Highest sequence number up to which the producer has confirmed receipts.
     pub acked_seq: u64,
-    /// When it was used last, in milliseconds since 1970 by the cluster's clock.
+    /// Time of last use, in Unix milliseconds (cluster clock).
     pub used_at_ms: u64,
-    /// How long it is remembered without use, in whole milliseconds.
+    /// Idle time after which the session expires, with millisecond precision.
     pub ttl: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! Queues as they are.
+//! Response types for queues and their statistics.
 
 use std::time::Duration;
 
@@ -20,21 +20,21 @@ use crate::settings::{QueueSettings, SubscriptionSettings};
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueInfo {
-    /// Its name.
+    /// Queue name.
     pub name: String,
-    /// Its own settings.
+    /// Queue-level settings.
     pub settings: QueueSettings,
-    /// Settings of its subscription `default`, with the defaults filled in; `None` if that was deleted.
+    /// Effective settings of the `default` subscription; `None` if it was deleted.
     pub default_subscription: Option<SubscriptionSettings>,
-    /// When it was created, in milliseconds since 1970 by the cluster's clock.
+    /// Creation time, in Unix milliseconds (cluster clock).
     pub created_at_ms: u64,
-    /// Revision of its own settings; grows with every change. For [`crate::Queues::update`].
+    /// Revision of the settings, which increases with every change. Pass it to [`crate::Queues::update`].
     pub revision: u64,
-    /// Figures of its subscription `default`; `None` if that was deleted, or the queue was created just now.
+    /// Statistics of the `default` subscription; `None` if it was deleted, and in the result of a create.
     pub stat: Option<QueueStat>,
 }
 
-/// What became of [`crate::Queues::create`].
+/// Result of [`crate::Queues::create`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, QueueSettings};
@@ -48,11 +48,12 @@ pub struct QueueInfo {
 pub struct CreatedQueue {
     /// The queue.
     pub queue: QueueInfo,
-    /// False if a queue of this name with the same settings was there already.
+    /// False if a queue with the same name and settings already existed.
     pub created: bool,
 }
 
-/// Exact figures of a subscription at one moment.
+/// Exact statistics of a subscription at one point in time. The counters from `acknowledged` to
+/// `not_forwarded` start at the subscription's creation or last seek.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -64,48 +65,46 @@ pub struct CreatedQueue {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueStat {
-    /// Messages that are not done: ready, leased, delayed, retrying and parked ones.
+    /// Unfinished messages: ready, leased, delayed, retrying and parked.
     pub length: u64,
-    /// Messages that can be handed out.
+    /// Messages available for delivery.
     pub ready: u64,
-    /// Messages that consumers hold.
+    /// Messages delivered and not yet settled.
     pub leased: u64,
-    /// Messages that are not due yet.
+    /// Messages scheduled for later delivery.
     pub delayed: u64,
-    /// Messages that failed and wait for their backoff.
+    /// Failed messages waiting for their retry backoff.
     pub retrying: u64,
-    /// Messages that were set aside.
+    /// Parked (dead-lettered) messages.
     pub parked: u64,
-    /// Encoded bytes of the messages that are not done.
+    /// Encoded size of the unfinished messages.
     pub bytes: u64,
-    /// The first of the messages that are not done; 0 if there are none.
+    /// Position of the oldest unfinished message; 0 if there is none.
     pub first_position: u64,
-    /// The last message that was ever published under the queue's name; 0 if there was none.
+    /// Position of the last message ever published under this queue name; 0 if none.
     pub last_position: u64,
-    /// Age of the message at `first_position`, by the cluster's clock, in whole milliseconds.
+    /// Age of the message at `first_position` by the cluster clock, with millisecond precision.
     pub oldest_age: Duration,
     /// Attached consumers.
     pub consumers: u32,
-    /// Messages that were acknowledged since the subscription began or was moved last.
+    /// Messages acknowledged.
     pub acknowledged: u64,
-    /// Attempts that failed since then: their lease ended, or their consumer asked for another attempt or for
-    /// the message to be parked.
+    /// Failed attempts: expired leases, and retries and parks by consumers.
     pub failed: u64,
-    /// Messages that expired since then.
+    /// Messages whose TTL elapsed.
     pub expired: u64,
-    /// Messages that were discarded since then.
+    /// Messages discarded.
     pub discarded: u64,
-    /// Messages that were dropped since then, for want of room.
+    /// Messages dropped by a limit.
     pub dropped: u64,
-    /// Copies that its forward rules published since then.
+    /// Copies published by forward rules.
     pub forwarded: u64,
-    /// Copies that its forward rules could not publish since then: the queue was full, deleted, or one that
-    /// the message came from.
+    /// Copies that forward rules could not publish, because the target queue was full or deleted, or the
+    /// message came from it.
     pub not_forwarded: u64,
-    /// Positions that a new or moved subscription has not looked at yet; they are in none of the other
-    /// figures.
+    /// Positions not yet scanned after creation or a seek. The other counts exclude them.
     pub unseen: u64,
-    /// The moment: after this entry of the log.
+    /// Raft log index of the state that this response reflects.
     pub applied_index: u64,
 }
 
@@ -125,7 +124,7 @@ impl QueueInfo {
     /// A queue that has to be in an answer.
     pub(crate) fn expected(wire: Option<v1::Queue>, applied_index: u64) -> Result<Self, Error> {
         wire.map(|queue| Self::from_wire(queue, applied_index))
-            .ok_or_else(|| Error::Protocol("an answer without its queue".into()))
+            .ok_or_else(|| Error::Protocol("the response is missing the queue".into()))
     }
 }
 

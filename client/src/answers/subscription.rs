@@ -1,4 +1,4 @@
-//! Subscriptions as they are, and what keeps them from handing out messages.
+//! Response types for subscriptions, their consumers and the reasons that delivery is blocked.
 
 use std::time::Duration;
 
@@ -21,19 +21,20 @@ use crate::settings::SubscriptionSettings;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubscriptionInfo {
-    /// Its name.
+    /// Subscription name.
     pub name: String,
-    /// Its settings, with the defaults filled in.
+    /// Effective settings, with defaults filled in.
     pub settings: SubscriptionSettings,
-    /// Revision of its settings; grows with every change. For [`crate::Subscriptions::update`].
+    /// Revision of the settings, which increases with every change. Pass it to
+    /// [`crate::Subscriptions::update`].
     pub revision: u64,
-    /// Whether it leases nothing until it is resumed.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// Its figures.
+    /// Current statistics.
     pub stat: QueueStat,
 }
 
-/// A consumer that is attached to a subscription.
+/// Status of a consumer attached to a subscription.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -46,23 +47,24 @@ pub struct SubscriptionInfo {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerStat {
-    /// Its name for people; empty if it gave none.
+    /// The consumer's display name; empty if it has none.
     pub name: String,
-    /// False if the cluster lost its connection: it gets nothing, and its session ends unless it comes back.
+    /// False if the consumer is disconnected. It then receives nothing, and its session times out unless it
+    /// reconnects.
     pub connected: bool,
-    /// Messages that it holds.
+    /// Number of messages leased to the consumer.
     pub leased: u64,
-    /// Their encoded bytes.
+    /// Encoded size of the leased messages.
     pub leased_bytes: u64,
-    /// How many messages it may hold.
+    /// Prefetch limit, in messages.
     pub credit: u32,
-    /// It gets no more while it holds so many bytes.
+    /// Prefetch limit, in bytes.
     pub credit_bytes: u64,
-    /// How long its session outlives its connection.
+    /// How long the session survives a disconnect.
     pub session_timeout: Duration,
 }
 
-/// What became of [`crate::Subscriptions::create`].
+/// Result of [`crate::Subscriptions::create`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Start, SubscriptionSettings};
@@ -75,13 +77,13 @@ pub struct ConsumerStat {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreatedSubscription {
-    /// Its settings, with the defaults filled in.
+    /// Effective settings, with defaults filled in.
     pub settings: SubscriptionSettings,
-    /// False if the same subscription was there already.
+    /// False if an identical subscription already existed.
     pub created: bool,
 }
 
-/// How far [`crate::Subscriptions::redrive`] or [`crate::Subscriptions::discard`] has got.
+/// Progress of [`crate::Subscriptions::redrive`] or [`crate::Subscriptions::discard`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Selector};
@@ -96,14 +98,14 @@ pub struct CreatedSubscription {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unparked {
-    /// How many messages were redriven or discarded when this was answered.
+    /// Number of messages redriven or discarded so far.
     pub messages: u64,
-    /// What carries on with the rest, if they are many or are held back by a rate.
+    /// Id of the background job that processes the rest, if there are many or a rate limit applies.
     pub job: Option<u64>,
 }
 
-/// A reason why nothing, or not more, is handed out. Times are in milliseconds since 1970 by the cluster's
-/// clock; a key is empty where the subscription does not order by key.
+/// A block reason: one cause of stalled or limited delivery. Times are in Unix milliseconds (cluster clock).
+/// Keys are empty unless the subscription is ordered by key.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Obstacle};
@@ -118,119 +120,124 @@ pub struct Unparked {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "BlockReason")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
     /// The subscription is paused.
     Paused {
-        /// Since when.
+        /// Time at which it was paused.
         since_ms: u64,
     },
-    /// Nobody is attached.
+    /// No consumer is attached.
     NoConsumer {
-        /// Since when.
+        /// Time since which there has been no consumer.
         since_ms: u64,
     },
-    /// A consumer has no connection: it gets nothing, and what it holds comes back when its session ends.
+    /// A consumer is disconnected. It receives nothing, and its messages are requeued when its session ends.
+    #[doc(alias = "Disconnected")]
     Away {
-        /// The consumer's name for people; empty means none.
+        /// The consumer's display name; empty if it has none.
         consumer: String,
-        /// How many messages it holds.
+        /// Number of messages leased to the consumer.
         messages: u64,
     },
-    /// In order `total` the consumer that attached first gets all messages, and it holds as much as it may.
+    /// In `total` order, the single active consumer (the first to attach) has reached its credit.
     Active {
-        /// The consumer's name for people; empty means none.
+        /// The consumer's display name; empty if it has none.
         consumer: String,
-        /// How many messages it holds.
+        /// Number of messages leased to the consumer.
         messages: u64,
     },
-    /// All consumers that are connected hold as much as they may.
+    /// All connected consumers have reached their credit (prefetch limit).
     NoCredit {
-        /// How many are connected.
+        /// Number of connected consumers.
         consumers: u64,
     },
-    /// There is no message that is not done.
+    /// The subscription has no unfinished messages.
     Empty,
-    /// The subscription is new or was moved, and has not looked at all messages.
+    /// The subscription is new or was moved by a seek, and is still scanning stored messages.
+    #[doc(alias = "Scanning")]
     Looking {
-        /// How many positions it has not looked at.
+        /// Number of positions left to scan.
         positions: u64,
     },
-    /// Messages are not due yet.
+    /// Delayed messages are not due yet.
     Delayed {
-        /// How many.
+        /// Number of such messages.
         messages: u64,
     },
-    /// Consumers died with messages, so each goes to a consumer that holds nothing, and all hold something.
+    /// Messages are isolated because consumers crashed while holding them. Each is delivered only to an idle
+    /// consumer, and none is idle.
+    #[doc(alias = "Isolated")]
     Alone {
-        /// Position of the first of them.
+        /// Position of the first isolated message.
         position: u64,
-        /// How many.
+        /// Number of such messages.
         messages: u64,
     },
-    /// A message waits for its backoff, and others wait behind it.
+    /// A message is in retry backoff, and others wait behind it.
     Retrying {
-        /// Its position.
+        /// Position of the blocking message.
         position: u64,
-        /// Its key.
+        /// Key of the blocking message.
         key: Bytes,
-        /// When it is ready again.
+        /// End of the backoff.
         until_ms: u64,
-        /// How many messages wait behind it.
+        /// Number of messages waiting behind it.
         behind: u64,
     },
-    /// A parked message blocks what follows it.
+    /// A parked message blocks later messages.
     Blocked {
-        /// Its position.
+        /// Position of the blocking message.
         position: u64,
-        /// Its key.
+        /// Key of the blocking message.
         key: Bytes,
-        /// How many messages wait behind it.
+        /// Number of messages waiting behind it.
         behind: u64,
     },
     /// A key is parked.
     KeyParked {
-        /// The key; empty if its messages are gone.
+        /// The key; empty if its messages have been deleted.
         key: Bytes,
-        /// How many messages are parked with it.
+        /// Number of messages parked with the key.
         messages: u64,
     },
-    /// A consumer holds an earlier message of the key.
+    /// An earlier message with the same key is still leased to a consumer.
     Held {
-        /// Its position.
+        /// Position of the blocking message.
         position: u64,
-        /// Its key.
+        /// Key of the blocking message.
         key: Bytes,
-        /// The consumer's name for people; empty means none.
+        /// The consumer's display name; empty if it has none.
         consumer: String,
-        /// When its lease ends.
+        /// Lease deadline of that message.
         until_ms: u64,
-        /// How many messages wait behind it.
+        /// Number of messages waiting behind it.
         behind: u64,
     },
-    /// Messages failed and wait for their backoff.
+    /// Failed messages are in retry backoff.
     Failed {
-        /// How many.
+        /// Number of such messages.
         messages: u64,
     },
-    /// Messages are parked, and nothing waits for them.
+    /// Messages are parked but block nothing.
     Parked {
-        /// How many.
+        /// Number of such messages.
         messages: u64,
     },
-    /// Consumers have messages in hand.
+    /// Messages are leased to consumers.
     Leased {
-        /// How many messages.
+        /// Number of such messages.
         messages: u64,
-        /// One of the consumers, by its name for people; empty means none.
+        /// Display name of one of the consumers; empty if it has none.
         consumer: String,
-        /// Position of its first message.
+        /// Position of that consumer's first message.
         position: u64,
-        /// When that message's lease ends.
+        /// Lease deadline of that message.
         until_ms: u64,
     },
-    /// One that this version of the client does not know.
+    /// A value unknown to this client version.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! The task that owns a consumer session.
+//! Background task of a consumer session: receives deliveries, sends settles and reconnects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,7 +194,7 @@ impl Actor {
                 () = &mut sync => sync.as_mut().reset(self.sync(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
                     let waited = self.timeout;
-                    let late = || Error::OutOfTime { waited, last: "the leader sent no answer".into() };
+                    let late = || Error::OutOfTime { waited, last: "no response from the leader".into() };
                     self.todo.expire(&late, &self.shared);
                     if self.todo.detach_is_late() {
                         return End::Fatal(late());
@@ -249,7 +249,7 @@ impl Actor {
             Some(Response::Credit(_)) => {}
             Some(Response::Detached(_)) => return Err(self.detached()),
             Some(Response::Attached(_)) | None => {
-                tracing::warn!("an answer that does not belong here; attaching again");
+                tracing::warn!("unexpected response on the consumer stream; reconnecting");
                 return Err(End::Again { pause: true });
             }
         }
@@ -272,7 +272,7 @@ impl Actor {
         match response {
             // Without a `detached` before it, an end says nothing about a detach either.
             Ok(_) => {
-                router.lost(&stream.leader, None, "ended the stream".into());
+                router.lost(&stream.leader, None, "closed the stream".into());
                 End::Again { pause: true }
             }
             Err(status) => match judge(status) {
@@ -330,7 +330,7 @@ impl Actor {
             match result.map_err(|failed| failed.error) {
                 Ok(stream) => return Ok(stream),
                 Err(error @ (Error::NoLeader { .. } | Error::OutOfTime { .. })) => {
-                    tracing::warn!(%error, "the consumer session is not attached; still trying");
+                    tracing::warn!(%error, "consumer is disconnected; retrying");
                     self.shared.trouble(error);
                 }
                 Err(error) => return Err(error),

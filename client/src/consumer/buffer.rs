@@ -1,4 +1,4 @@
-//! What has arrived and what the application holds, and which of it may be handed out.
+//! Prefetch buffer: tracks buffered and leased messages, and decides which can be delivered next in order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! A message in the hands of the application.
+//! A message delivered to the application, with methods to settle it and extend its lease.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::trace::TraceContext;
 /// [`park`](Self::park), in a [`Transaction`](crate::Transaction::ack), or without waiting with
 /// [`settle_later`](Self::settle_later).
 ///
-/// One that is merely dropped stays leased until its lease expires or the consumer detaches, and a warning
-/// says so; [`leave`](Self::leave) does that on purpose.
+/// If a delivery is dropped unsettled, a warning is logged and the message stays leased until the lease
+/// expires or the consumer detaches. [`leave`](Self::leave) does the same without the warning.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -34,13 +34,14 @@ use crate::trace::TraceContext;
 #[must_use = "a delivery that is not settled stays leased until its lease expires"]
 #[derive(Debug)]
 pub struct Delivery<T> {
-    /// Its position in the queue.
+    /// Position in the queue.
     pub position: u64,
-    /// Grows with every lease of the subscription: a fencing token for the application's own database.
+    /// Fencing token, for use in the application's own database. Increases with every lease of the
+    /// subscription.
     pub token: u64,
-    /// 1 for the first delivery; grows by one for every failure.
+    /// Attempt number: 1 for the first delivery, plus one for every failure.
     pub attempt: u32,
-    /// When it was published, in milliseconds since 1970 by the cluster's clock.
+    /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
     /// Id, key, subject and headers.
     pub meta: Meta,
@@ -52,9 +53,8 @@ pub struct Delivery<T> {
 }
 
 impl<T> Delivery<T> {
-    /// A delivery that no server has sent, for tests of what takes one: whatever it is settled with is
-    /// accepted, and its lease never ends. It is the first attempt at position 1, until the test says
-    /// otherwise.
+    /// Creates a mock delivery for tests. Every settle succeeds and the lease never expires. The position and
+    /// attempt are 1 unless the test changes them.
     ///
     /// ```
     /// use quorate_client::{Delivery, Message};
@@ -64,6 +64,7 @@ impl<T> Delivery<T> {
     /// assert_eq!(delivery.meta.key, "customer-3");
     /// delivery.ack_later();
     /// ```
+    #[doc(alias = "mock")]
     pub fn by_hand(message: impl Into<Message<T>>) -> Self {
         let Message { value, meta } = message.into();
         let lease = Held::new(1, 1, meta.key.clone(), Arc::new(Common::by_hand()));
@@ -71,12 +72,12 @@ impl<T> Delivery<T> {
         Self { position, token, attempt, published_at_ms: 0, meta, content_type: String::new(), value, lease }
     }
 
-    /// The queue that it comes from.
+    /// Name of the source queue.
     pub fn queue(&self) -> &str {
         &self.lease.place().queue
     }
 
-    /// The subscription that it comes from.
+    /// Name of the source subscription.
     pub fn subscription(&self) -> &str {
         match self.lease.place().subscription.as_str() {
             "" => "default",
@@ -84,69 +85,72 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// What is left of the lease, reckoned to the early side: before that somebody else cannot have got the
-    /// message because of its time. Zero if it is over, was lost or settled. Where messages are acknowledged
-    /// before they come, there is no lease, and no end.
+    /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if the lease
+    /// has expired, was lost or was settled. With auto-ack there is no lease, and this is [`Duration::MAX`].
     pub fn lease_left(&self) -> Duration {
         self.lease.left()
     }
 
-    /// The trace that it belongs to, if its publisher said so.
+    /// The trace context that the publisher attached, if any.
     pub fn trace_context(&self) -> Option<TraceContext> {
         TraceContext::of(&self.meta)
     }
 
-    /// The message is done. Returns when a majority has that on disk.
+    /// Acknowledges the message. Returns once the acknowledgement is on disk on a majority of nodes.
     ///
     /// # Errors
-    /// [`Error::StaleLease`] if the lease had ended; [`Error::SettleUnknown`] if the outcome cannot be told;
-    /// [`Error::NoLeader`] if it could not be sent in time.
+    /// [`Error::StaleLease`] if the lease had already ended; [`Error::SettleUnknown`] if the outcome is
+    /// unknown; [`Error::NoLeader`] if the request could not be sent in time.
     pub async fn ack(self) -> Result<(), Error> {
         self.settle(Outcome::Ack).await
     }
 
-    /// The work failed: counts an attempt; ready again after the subscription's backoff.
+    /// Reports a failure: counts an attempt and redelivers the message after the subscription's backoff.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
+    #[doc(alias = "nack")]
     pub async fn retry(self) -> Result<(), Error> {
         self.settle(Outcome::retry()).await
     }
 
-    /// The work failed: counts an attempt; ready again after this time, in whole milliseconds.
+    /// Reports a failure: counts an attempt and redelivers the message after the given delay, with
+    /// millisecond precision.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
     pub async fn retry_after(self, after: Duration) -> Result<(), Error> {
         self.settle(Outcome::retry_after(after)).await
     }
 
-    /// Sets the message aside: see [`Outcome::Park`].
+    /// Parks (dead-letters) the message; see [`Outcome::Park`].
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
+    #[doc(alias = "dead_letter")]
     pub async fn park(self, reason: impl Into<String>) -> Result<(), Error> {
         self.settle(Outcome::park(reason)).await
     }
 
-    /// Gives the message back: counts no attempt, ready again at once.
+    /// Requeues the message immediately without counting an attempt.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
+    #[doc(alias = "requeue")]
     pub async fn release(self) -> Result<(), Error> {
         self.settle(Outcome::release()).await
     }
 
-    /// Puts the message off: counts no attempt, ready again after this time, in whole milliseconds.
+    /// Requeues the message after the given delay, with millisecond precision, without counting an attempt.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
     pub async fn snooze(self, after: Duration) -> Result<(), Error> {
         self.settle(Outcome::snooze(after)).await
     }
 
-    /// How long it is until then by the cluster's clock; zero if it has passed. For
-    /// [`Outcome::retry_after`] and [`Outcome::snooze`] where the time is known, and not how long that is.
+    /// Returns the duration until `time` by the cluster clock, or zero if it has passed. Use it to pass an
+    /// absolute time to [`Outcome::retry_after`] or [`Outcome::snooze`].
     ///
     /// ```no_run
     /// # use std::time::SystemTime;
@@ -161,48 +165,47 @@ impl<T> Delivery<T> {
         Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX).saturating_sub(now_ms))
     }
 
-    /// Any outcome. Returns when a majority has it on disk.
+    /// Settles the message with any outcome. Returns once the outcome is on disk on a majority of nodes.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
     pub async fn settle(self, outcome: Outcome) -> Result<(), Error> {
         self.lease.settle(outcome.into()).await
     }
 
-    /// [`Delivery::ack`] without waiting: what waits travels together. Failures show in
-    /// [`crate::Consumer::settled`].
+    /// Like [`Delivery::ack`], but does not wait, so acknowledgements can be batched.
+    /// [`crate::Consumer::settled`] reports failures.
     pub fn ack_later(self) {
         self.settle_later(Outcome::Ack);
     }
 
-    /// [`Delivery::settle`] without waiting.
+    /// Like [`Delivery::settle`], but does not wait.
     pub fn settle_later(self, outcome: Outcome) {
         self.lease.settle_later(outcome.into());
     }
 
-    /// Lets it go without settling it: it comes again when its lease has expired, which counts as a failure,
-    /// or when the consumer detaches.
+    /// Drops the delivery without settling it. The message is redelivered when the lease expires, which
+    /// counts as a failure, or when the consumer detaches.
     pub fn leave(self) {
         self.lease.leave();
     }
 
-    /// Still at work: the lease ends `by` from now, in whole milliseconds, or after
-    /// [`Consumer::lease`](crate::Consumer::lease) if `None`.
+    /// Extends the lease to end `by` from now, with millisecond precision. `None` uses
+    /// [`Consumer::lease`](crate::Consumer::lease).
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
     pub async fn extend(&self, by: Option<Duration>) -> Result<(), Error> {
         self.lease.extend(by).await.unwrap_or(Err(Error::SettleUnknown { position: self.position }))
     }
 
-    /// Does some work while the lease is extended, each time half of it has passed. When the lease is lost
-    /// all the same, the work is given up where it is (its future is dropped): somebody else may be at it by
-    /// then. It is not begun if the lease is over already, and not gone on with after the process was stopped
-    /// for longer than that.
+    /// Runs `work` and renews the lease each time half of it has elapsed. If the lease is lost anyway, the
+    /// future is dropped, because another consumer may have the message by then. The work does not start if
+    /// the lease has already expired, and does not resume if the process was suspended past the deadline.
     ///
     /// # Errors
-    /// [`Error::StaleLease`] if the lease was lost before the work was done: it was revoked or ran out, or
-    /// the consumer is gone.
+    /// [`Error::StaleLease`] if the lease was revoked or expired, or the consumer ended, before the work
+    /// finished.
     pub async fn while_held<R>(&self, work: impl Future<Output = R>) -> Result<R, Error> {
         tokio::select! {
             biased;
@@ -212,8 +215,8 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// Returns when the lease was lost without being settled: the server took it back, the session that held
-    /// it is over, or it has run out by this process's clock ([`Delivery::lease_left`]).
+    /// Resolves when the lease is lost without being settled: the server revoked it, its session ended, or it
+    /// expired by the local clock ([`Delivery::lease_left`]).
     pub async fn revoked(&self) {
         self.lease.lost().await;
     }

@@ -1,4 +1,4 @@
-//! The lease of a message that the application holds.
+//! Lease handle of a delivered message: settling, renewal and loss detection.
 
 use std::future::Future as _;
 use std::sync::Arc;
@@ -247,7 +247,7 @@ impl Drop for Held {
         self.common.shared.let_go(self.token);
         if !*self.excused.get_mut() && !self.common.commands.is_closed() {
             let (queue, position) = (self.place().queue.as_str(), self.position);
-            tracing::warn!(queue, position, "dropped without being settled: leased until the lease expires");
+            tracing::warn!(queue, position, "delivery dropped without being settled; it stays leased");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Which messages wait until the work on one before them is over.
+//! Serializes handlers for ordered subscriptions: one at a time in `total` order, one per key in `key` order.
 
 use std::sync::Arc;
 

@@ -1,14 +1,14 @@
-//! When a lease ends by this process's clock: never later than by the cluster's.
+//! Estimates lease deadlines on the local clock, never later than the cluster's deadline.
 //!
-//! The server says with each frame what time it is there (`now_ms`) and what was left of the lease at that
-//! time. When the frame is read it may have stood in buffers, on both sides and between them, for as long as
-//! anybody was paused or cut off: the time of its arrival says nothing. What does is an answer to a request.
-//! When the request left this process, the server's time had not yet reached the `now_ms` of the answer,
-//! however long either of them was under way. From there on the server's time runs at nine to eleven tenths
-//! of the speed of this clock (the leader is drawn to its wall clock by no more than that), so a deadline of
-//! the server's that is `d` ahead of `now_ms` is reached no sooner than ten elevenths of `d` after the
-//! request left. A consumer asks for nothing, which costs the server no entry, when it has had no other
-//! answer for as long as a lease: what is lost by being early stays below a fifth of it.
+//! Each frame carries the server time (`now_ms`) and the lease time remaining at that moment. The frame's
+//! arrival time is no guide, because it may have been buffered for as long as either side was paused or
+//! partitioned. A request/response pair gives a safe bound: when the request was sent, the server time had
+//! not yet reached the response's `now_ms`, whatever the network delay.
+//!
+//! From then on, server time runs at 0.9 to 1.1 times the local rate (the leader slews toward its wall clock
+//! by no more than that). A deadline `d` after `now_ms` is therefore reached no sooner than `d * 10 / 11`
+//! after the request was sent. A consumer that has had no response for one lease duration sends an empty
+//! settle, which writes no log entry. This keeps the estimate less than a fifth of a lease early.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Receiving and settling: every message is held by at most one consumer at a time.
+//! The consumer API: receives and settles messages. Each message is leased to at most one consumer at a time.
 
 mod actor;
 mod buffer;
@@ -46,7 +46,7 @@ pub use outcome::{FailedSettle, Outcome};
 pub use receive_error::ReceiveError;
 pub use undecodable::Undecodable;
 
-/// Settings of a [`Consumer`].
+/// Builder for a [`Consumer`].
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -83,37 +83,38 @@ impl<T, C> ConsumerBuilder<T, C> {
         }
     }
 
-    /// The subscription. Default `default`.
+    /// Sets the subscription to consume from. Default `default`.
     #[must_use]
     pub fn subscription(mut self, name: impl Into<String>) -> Self {
         self.subscription = name.into();
         self
     }
 
-    /// How many unsettled messages the consumer holds at most, 0 to 65,536. Default 256. What bounds its
-    /// memory is [`credit_bytes`](Self::credit_bytes).
+    /// Sets the prefetch limit: the maximum number of unsettled messages, 0 to 65,536. Default 256. Use
+    /// [`credit_bytes`](Self::credit_bytes) to bound memory.
+    #[doc(alias = "prefetch")]
     #[must_use]
     pub fn credit(mut self, messages: u32) -> Self {
         self.credit = messages;
         self
     }
 
-    /// The consumer gets no more messages while it holds so many bytes of them, at most 4 GiB: it holds
-    /// one message more at most. Default 64 MiB.
+    /// Sets the prefetch limit in bytes, at most 4 GiB. Delivery pauses at the limit, which may be exceeded
+    /// by one message. Default 64 MiB.
     #[must_use]
     pub fn credit_bytes(mut self, bytes: u64) -> Self {
         self.credit_bytes = bytes;
         self
     }
 
-    /// How long the session outlives its stream, 1 s to 1 h. Default 10 s.
+    /// Sets how long the session survives a disconnect, 1 s to 1 h. Default 10 s.
     #[must_use]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout = Some(timeout);
         self
     }
 
-    /// Shown to people where consumers are listed; at most 128 bytes.
+    /// Sets the display name shown in consumer listings, at most 128 bytes.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
@@ -123,15 +124,15 @@ impl<T, C> ConsumerBuilder<T, C> {
     /// Attaches to the subscription.
     ///
     /// # Errors
-    /// [`Error::Config`] for a setting out of its range; reasons `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`,
-    /// `INVALID`, `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`]: a session that was attached
-    /// without an answer ends by itself.
+    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason `UNKNOWN_QUEUE`,
+    /// `UNKNOWN_SUBSCRIPTION`, `INVALID` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the
+    /// response was lost, in which case any session that was created times out.
     pub async fn attach(self) -> Result<Consumer<T, C>, Error> {
         if self.credit > CREDIT_MAX {
-            return Err(Error::Config(format!("credit: 0 to {CREDIT_MAX} messages")));
+            return Err(Error::Config(format!("credit must be 0 to {CREDIT_MAX} messages")));
         }
         if self.credit_bytes > CREDIT_BYTES_MAX {
-            return Err(Error::Config(format!("credit_bytes: 1 to {CREDIT_BYTES_MAX} bytes")));
+            return Err(Error::Config(format!("credit_bytes must be at most {CREDIT_BYTES_MAX}")));
         }
         let mut session = [0; 16];
         self.calls.router.random().fill(&mut session);
@@ -166,15 +167,16 @@ impl<T, C> ConsumerBuilder<T, C> {
 
 /// An attached consumer session; also a [`futures::Stream`] of its deliveries.
 ///
-/// It attaches again by itself when its stream or the leader is lost. Leases that the application holds as
-/// [`Delivery`] values stay theirs if the session still knows them; they are not shown twice. A settle whose
-/// answer was lost is sent again, and ends with [`Error::SettleUnknown`] if its fate cannot be told.
+/// The consumer reconnects automatically after a disconnect or leader change. Each [`Delivery`] that the
+/// application holds stays valid if the session still has its lease, and is not delivered twice. A settle
+/// whose response was lost is resent, and fails with [`Error::SettleUnknown`] if its outcome cannot be
+/// determined.
 ///
-/// Nothing is handed out whose lease is over, whatever stopped the process or the connection meanwhile: what
-/// has arrived and was not taken in time goes back ([`Consumer::lost_count`]).
+/// A message with an expired lease is never delivered, even after a process pause or network stall.
+/// Prefetched messages that are not taken in time are requeued ([`Consumer::lost_count`]).
 ///
-/// Dropping it stops at once; the server releases the leases when the session's timeout has passed.
-/// [`Consumer::detach`] is the orderly end and releases them at once.
+/// Dropping the consumer stops it immediately, and the server releases its leases after the session timeout.
+/// [`Consumer::detach`] shuts down gracefully and releases them at once.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -200,19 +202,18 @@ pub struct Consumer<T, C> {
 }
 
 impl<T, C: Codec<T>> Consumer<T, C> {
-    /// The next delivery; `None` after the end, which comes only with an error that no retry mends, given
-    /// once.
+    /// Waits for the next delivery. After a fatal error, which is returned once, it returns `None`.
     ///
-    /// [`Error::NoLeader`] says that the session has not been attached for the client's timeout; it keeps
-    /// trying, and so may the caller. A message whose body cannot be decoded comes as
-    /// [`ReceiveError::Undecodable`], with its lease.
+    /// [`Error::NoLeader`] means that the session has been disconnected for the client's timeout. The
+    /// consumer keeps reconnecting, so the caller may continue. A message whose body cannot be decoded is
+    /// returned, with its lease, as [`ReceiveError::Undecodable`].
     ///
     /// Cancel safe: a dropped future loses no delivery.
     pub async fn next(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
         std::future::poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// A delivery that has arrived already, without waiting.
+    /// Returns a prefetched delivery, if there is one, without waiting.
     pub fn try_next(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
         let (delivery, dropped) = self.common.shared.pop();
         self.give_back(dropped);
@@ -248,7 +249,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
         match decode(message.clone()) {
             Ok((meta, body, content_type)) => Ok(of(meta, content_type, body)),
             Err(error) => {
-                let problem = format!("the message cannot be read: {error}");
+                let problem = format!("malformed message: {error}");
                 let raw = of(Meta::default(), String::new(), message);
                 Err(ReceiveError::Undecodable(Undecodable::new(raw, problem)))
             }
@@ -257,7 +258,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
 }
 
 impl<T, C> Consumer<T, C> {
-    /// Length of a lease of this subscription.
+    /// The subscription's lease duration.
     pub fn lease(&self) -> Duration {
         self.common.lease
     }
@@ -266,9 +267,9 @@ impl<T, C> Consumer<T, C> {
         Lanes::new(self.common.shared.clone())
     }
 
-    /// Extends the leases of what has arrived and was not taken yet, those that are half over. For programs
-    /// that take messages more slowly than their leases last: call it several times in that time. A
-    /// [`Worker`](crate::Worker) does so by itself.
+    /// Extends the leases of prefetched messages that are at least half expired. If messages wait in the
+    /// buffer for longer than a lease, call this several times per lease duration. A
+    /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
         let Common { shared, commands, timeout, lease, .. } = &*self.common;
         for (position, token) in shared.renew(*lease) {
@@ -300,40 +301,39 @@ impl<T, C> Consumer<T, C> {
         }
     }
 
-    /// Whether the session is attached at a leader right now.
+    /// Whether the session is currently connected to a leader.
     pub fn is_connected(&self) -> bool {
         self.common.shared.connected()
     }
 
-    /// Replaces the credit, 0 to 65,536; 0 stops new deliveries. More than that counts as 65,536.
+    /// Sets the credit (prefetch limit), capped at 65,536; 0 stops new deliveries.
     pub fn set_credit(&self, messages: u32) {
         let _ = self.common.commands.send(Command::Credit(messages.min(CREDIT_MAX)));
     }
 
-    /// Failures of settles that nobody waited for, since they were last taken, without waiting for the
-    /// others.
+    /// Takes the failures of background settles recorded since they were last taken. Does not wait for
+    /// pending settles.
     pub fn failures(&self) -> Vec<FailedSettle> {
         self.common.shared.take_failures()
     }
 
-    /// How many messages were settled for good so far: acknowledged, retried or released.
+    /// Number of messages successfully settled so far: acknowledged, retried, released or parked.
     pub fn settled_count(&self) -> u64 {
         self.common.shared.settled_count()
     }
 
-    /// How many messages had arrived and were not handed out, since their leases were over by this process's
-    /// clock when they were asked for, or behind such a one in their order: it was stopped or cut off for
-    /// long, or takes messages more slowly than they are leased. They come again, to this consumer or
-    /// another.
+    /// Number of prefetched messages skipped because their lease had expired by the local clock, or because
+    /// they followed such a message in order. This happens after a long pause or disconnect, or when the
+    /// application consumes too slowly. The messages are redelivered to this or another consumer.
     pub fn lost_count(&self) -> u64 {
         self.common.shared.lost_count()
     }
 
-    /// Waits until every settle asked for so far has its answer, and hands over those that failed and that
-    /// nobody waited for, since the last call. At most 65,536 failures are kept.
+    /// Waits for all pending settles, then returns the failures of background settles since the last call. At
+    /// most 65,536 failures are kept.
     ///
     /// # Errors
-    /// [`Error::Closed`] if the consumer has come to its end.
+    /// [`Error::Closed`] if the consumer has ended.
     pub async fn settled(&self) -> Result<Vec<FailedSettle>, Error> {
         let (reply, settled) = oneshot::channel();
         let told = self.common.commands.send(Command::Settled(reply)).is_ok() && settled.await.is_ok();
@@ -341,11 +341,11 @@ impl<T, C> Consumer<T, C> {
         if told || !failures.is_empty() { Ok(failures) } else { Err(Error::Closed("consumer")) }
     }
 
-    /// Waits for the settles, then ends the session: what is still leased is released at once.
+    /// Waits for pending settles, then ends the session and immediately releases its remaining leases.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if the end could not be told to a leader in time, [`Error::Unknown`] if it was and
-    /// no answer came: the leases are released when the session's timeout has passed, if not before.
+    /// [`Error::NoLeader`] if the request could not be sent to a leader in time; [`Error::Unknown`] if it was
+    /// sent but got no response. The leases are then released by the session timeout at the latest.
     pub async fn detach(self) -> Result<(), Error> {
         let (reply, detached) = oneshot::channel();
         let deadline = Instant::now() + self.common.timeout;

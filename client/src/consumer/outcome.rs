@@ -1,4 +1,4 @@
-//! What becomes of a message that was worked on.
+//! Outcomes for settling a message: acknowledge, retry, release or park.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use quorate_terms::limits::REASON_BYTES_MAX;
 
 use crate::error::Error;
 
-/// What becomes of a leased message. Reasons are kept with the message ([`crate::Queues::peek`] shows them);
-/// what is longer than 256 bytes is cut.
+/// The outcome with which a leased message is settled. Reasons are truncated to 256 bytes, stored with the
+/// message and shown by [`crate::Queues::peek`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -21,26 +21,26 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is done.
+    /// Acknowledges the message as processed.
     Ack,
-    /// The work failed: counts an attempt; ready again after `after`, or the subscription's backoff if
-    /// `None`.
+    /// Reports a failure: counts an attempt and redelivers the message after `after`, or after the
+    /// subscription's backoff if `None`.
     Retry {
-        /// In whole milliseconds, at least 1.
+        /// Redelivery delay, with millisecond precision; at least 1 ms.
         after: Option<Duration>,
-        /// Why; empty means none.
+        /// Failure reason; may be empty.
         reason: String,
     },
-    /// It is given back or put off: counts no attempt; ready again after `after`, or at once if `None`. Until
-    /// then it holds up what is behind it in its order.
+    /// Requeues the message without counting an attempt, after `after`, or immediately if `None`. In an
+    /// ordered subscription, later messages wait for it.
     Release {
-        /// In whole milliseconds, at least 1.
+        /// Redelivery delay, with millisecond precision; at least 1 ms.
         after: Option<Duration>,
     },
-    /// It is set aside, until somebody redrives or discards it. In a subscription that parks whole keys
-    /// ([`crate::OnExhausted::ParkKey`]), with whatever follows it under its key.
+    /// Parks (dead-letters) the message until it is redriven or discarded. With
+    /// [`crate::OnExhausted::ParkKey`], later messages with the same key are parked too.
     Park {
-        /// Why; empty means none.
+        /// Failure reason; may be empty.
         reason: String,
     },
 }
@@ -51,27 +51,27 @@ impl Outcome {
         Self::Retry { after: None, reason: String::new() }
     }
 
-    /// [`Outcome::Retry`] after a time of one's own.
+    /// [`Outcome::Retry`] after a custom delay.
     pub fn retry_after(after: Duration) -> Self {
         Self::Retry { after: Some(after), reason: String::new() }
     }
 
-    /// [`Outcome::Release`]: somebody may have it at once.
+    /// [`Outcome::Release`] for immediate redelivery.
     pub fn release() -> Self {
         Self::Release { after: None }
     }
 
-    /// [`Outcome::Release`] for a while: the work did not fail, it is too early for it.
+    /// [`Outcome::Release`] after a delay, to postpone a message that has not failed.
     pub fn snooze(after: Duration) -> Self {
         Self::Release { after: Some(after) }
     }
 
-    /// [`Outcome::Park`].
+    /// [`Outcome::Park`] with a reason.
     pub fn park(reason: impl Into<String>) -> Self {
         Self::Park { reason: reason.into() }
     }
 
-    /// Gives the reason of a [`Outcome::Retry`] or [`Outcome::Park`]; the others have none.
+    /// Sets the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. Has no effect on other outcomes.
     #[must_use]
     pub fn because(self, why: impl Into<String>) -> Self {
         match self {
@@ -82,7 +82,7 @@ impl Outcome {
     }
 }
 
-/// A settle that nobody waited for and that was not carried out.
+/// A background settle that failed.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json};
@@ -97,9 +97,9 @@ impl Outcome {
 pub struct FailedSettle {
     /// Position of the message.
     pub position: u64,
-    /// Token of its lease.
+    /// Lease token.
     pub token: u64,
-    /// Why.
+    /// Cause of the failure.
     pub error: Error,
 }
 

@@ -1,10 +1,10 @@
-//! Why [`Consumer::next`](crate::Consumer::next) has no delivery to give.
+//! The error type of [`Consumer::next`](crate::Consumer::next).
 
 use super::undecodable::Undecodable;
 use crate::error::Error;
 
-/// What a consumer has in the place of a delivery. As an [`Error`] (`?` makes it one) it says the same, but
-/// the message that cannot be decoded is let go, and comes again when its lease has expired.
+/// An error returned instead of a delivery. Converting it to an [`Error`], as `?` does, drops an undecodable
+/// message, which is then redelivered when its lease expires.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json, ReceiveError};
@@ -21,10 +21,10 @@ use crate::error::Error;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReceiveError {
-    /// The body of a message cannot be decoded. The message is leased, and in there.
+    /// A message body cannot be decoded. Contains the message, which is still leased.
     #[error("the body of message {} cannot be decoded: {}", .0.position(), .0.problem())]
     Undecodable(Undecodable),
-    /// What ended the session, or keeps it from being attached.
+    /// The session ended or cannot reconnect.
     #[error(transparent)]
     Session(#[from] Error),
 }

@@ -1,4 +1,4 @@
-//! Settles: those that wait to be sent, those that wait for an answer, and how they merge.
+//! Queues settle requests, merges them into ranges and tracks those in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the consumer's task and the application share: deliveries that wait to be taken, and tokens in use.
+//! State shared by the consumer task and the application: prefetched deliveries and held lease tokens.
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! Attaching a consumer session at the leader.
+//! Opens a consumer session's gRPC stream to the leader.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ async fn attach(channel: Channel, request: v1::Attach) -> Result<Attached, Statu
     let asked = Instant::now();
     let (requests, outgoing) = mpsc::channel(REQUESTS_QUEUED);
     let first = v1::ReceiveRequest { request: Some(Request::Attach(request)) };
-    requests.try_send(first).map_err(|_| Status::internal("a new channel has room"))?;
+    requests.try_send(first).map_err(|_| Status::internal("failed to queue the first request"))?;
     let mut responses = client.receive(ReceiverStream::new(outgoing)).await?.into_inner();
     match responses.message().await?.and_then(|message| message.response) {
         Some(Response::Attached(attached)) => Ok((requests, responses, attached, asked)),

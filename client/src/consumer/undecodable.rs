@@ -1,12 +1,12 @@
-//! A message whose body is not what the consumer's type needs.
+//! A delivery whose body the consumer's codec cannot decode.
 
 use bytes::Bytes;
 
 use super::delivery::Delivery;
 use crate::error::Error;
 
-/// A leased message whose body could not be decoded, with its lease: [`Undecodable::take`] it and settle it.
-/// Otherwise it stays leased until its lease expires, and comes again.
+/// A leased message whose body could not be decoded. [`Undecodable::take`] it and settle it; otherwise it is
+/// redelivered when its lease expires.
 ///
 /// ```no_run
 /// # use quorate_client::{Consumer, Error, Json, ReceiveError};
@@ -42,25 +42,25 @@ impl Undecodable {
         self.raw.position
     }
 
-    /// 1 for the first delivery; grows by one for every failure.
+    /// Attempt number: 1 for the first delivery, plus one for every failure.
     pub fn attempt(&self) -> u32 {
         self.raw.attempt
     }
 
-    /// What is wrong with the body.
+    /// Description of the decoding error.
     pub fn problem(&self) -> &str {
         &self.problem
     }
 
-    /// The message with its body as it is.
+    /// Returns the delivery with its raw body.
     pub fn take(self) -> Delivery<Bytes> {
         *self.raw
     }
 
-    /// Sets it aside, with the problem as its reason.
+    /// Parks (dead-letters) the message with the decoding error as the reason.
     ///
     /// # Errors
-    /// As [`Delivery::ack`].
+    /// Same as [`Delivery::ack`].
     pub async fn park(self) -> Result<(), Error> {
         let reason = self.reason();
         self.raw.park(reason).await

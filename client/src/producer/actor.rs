@@ -1,4 +1,4 @@
-//! The task that owns a producer session.
+//! Background task of a producer session: sends batches, processes receipts and reconnects.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -218,7 +218,7 @@ impl Actor {
 
     fn overdue(&mut self) -> Option<Error> {
         overdue(&self.ledger, self.closing.as_ref()).then(|| {
-            let last = self.obstacle.take().unwrap_or_else(|| "the leader sent no receipt".into());
+            let last = self.obstacle.take().unwrap_or_else(|| "no receipt from the leader".into());
             Error::OutOfTime { waited: self.timeout, last }
         })
     }
@@ -246,7 +246,7 @@ impl Actor {
                 Ok(false)
             }
             Some(Response::Refused(refused)) => self.refused(refused),
-            Some(Response::Opened(_)) | None => Err(mismatch("an answer")),
+            Some(Response::Opened(_)) | None => Err(mismatch("a response")),
         }
     }
 
@@ -264,16 +264,16 @@ impl Actor {
                 // It is stored since an earlier stream and only its receipt is refused: its numbers are used
                 // up.
                 _ if self.ledger.is_stored(first_seq) => {
-                    self.obstacle = Some(format!("the leader answers {error}"));
+                    self.obstacle = Some(format!("the leader returned: {error}"));
                     Err(if error.retryable() { End::Reopen { pause: true } } else { End::Fatal(error) })
                 }
                 Some(Reason::Invalid) if count > 1 => {
-                    self.ledger.part(first_seq, count).ok_or_else(|| mismatch("a refusal"))?;
+                    self.ledger.part(first_seq, count).ok_or_else(|| mismatch("a rejection"))?;
                     Ok(true)
                 }
                 _ => {
                     let freed = self.ledger.refuse(first_seq, count, &error);
-                    self.free(freed.ok_or_else(|| mismatch("a refusal"))?);
+                    self.free(freed.ok_or_else(|| mismatch("a rejection"))?);
                     match self.ends_with_refusal {
                         true => Err(End::Fatal(Error::Behind { cause: Box::new(error) })),
                         false => Ok(true),
@@ -289,7 +289,7 @@ impl Actor {
         let router = &self.opener.router;
         match response {
             Ok(_) => {
-                router.lost(&stream.leader, None, "ended the stream".into());
+                router.lost(&stream.leader, None, "closed the stream".into());
                 End::Reopen { pause: true }
             }
             Err(status) => match judge(status) {
@@ -381,7 +381,7 @@ impl Actor {
             match result.map_err(|failed| failed.error) {
                 Ok(stream) => return Ok(stream),
                 Err(error @ (Error::NoLeader { .. } | Error::OutOfTime { .. })) => {
-                    tracing::warn!(%error, "the producer session is not open; still trying");
+                    tracing::warn!(%error, "producer is disconnected; retrying");
                 }
                 Err(error) => return Err(error),
             }
@@ -436,6 +436,6 @@ fn overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
 }
 
 fn mismatch(what: &str) -> End {
-    tracing::warn!("{what} does not match what was sent; opening the stream again");
+    tracing::warn!("{what} does not match the batches in flight; reconnecting");
     End::Reopen { pause: true }
 }

@@ -1,6 +1,6 @@
-//! Ending a producer session: told on the stream, and told again until there is an answer.
+//! Closes a producer session, retrying the close request until it is answered.
 //!
-//! When the answer is lost, the session may be over: then it cannot be resumed, and that is the answer.
+//! If the response is lost and the session can no longer be resumed, the close has succeeded.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ pub(super) async fn tell(stream: Stream, batch: v1::PublishBatch) -> Answer {
                 Some(Response::Opened(_)) | None => {}
             },
             Ok(None) => {
-                let answer = "ended the stream".into();
+                let answer = "closed the stream".into();
                 return Answer::Ended(Verdict::Again { answer, applied: true, busy: false });
             }
             Err(status) => return Answer::Ended(judge(&status)),

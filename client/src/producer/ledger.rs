@@ -1,4 +1,4 @@
-//! What was handed in and has no answer yet, in order, with its sequence numbers. Pure bookkeeping: no I/O.
+//! Tracks unconfirmed messages in order, batches them and assigns sequence numbers. Does no I/O.
 
 use std::collections::VecDeque;
 use std::mem::size_of;

@@ -1,4 +1,4 @@
-//! Publishing: every message enters its queue once, in the order of [`Producer::send`].
+//! The producer API: stores each message exactly once, in the order of [`Producer::send`].
 
 mod actor;
 mod close;
@@ -37,7 +37,7 @@ pub use receipt::{Pending, Receipt};
 /// The longest that a message waits for others.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 
-/// Settings of a [`Producer`].
+/// Builder for a [`Producer`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -86,62 +86,63 @@ impl<T, C> ProducerBuilder<T, C> {
         }
     }
 
-    /// Name of the session, 1 to 128 bytes, unique in the namespace. Opening it again fences whoever held it
-    /// before and tells through [`Producer::last_seq`] how much of it was stored. Default: a random name.
+    /// Sets the session name, 1 to 128 bytes, unique in the namespace. Reopening a session fences its
+    /// previous holder, and [`Producer::last_seq`] reports how many messages were stored. Default: a random
+    /// name.
     #[must_use]
     pub fn session(mut self, name: impl Into<String>) -> Self {
         self.session = Some(name.into());
         self
     }
 
-    /// How long the session is remembered without use, 1 s to 30 days. Default one hour. A producer that is
-    /// open uses it by itself, so this is how long its process may be away.
+    /// Sets the idle time after which the session expires, 1 s to 30 days. Default one hour. An open producer
+    /// keeps its session alive, so this limits how long the process may be down.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// Most messages without a receipt, 1 to 262,144. Default 1024.
+    /// Sets the maximum number of unconfirmed messages in flight, 1 to 262,144. Default 1024.
     #[must_use]
     pub fn window(mut self, messages: u32) -> Self {
         self.window = messages;
         self
     }
 
-    /// Most bytes without a receipt, at least 1. A single message may be larger. Default 64 MiB.
+    /// Sets the maximum unconfirmed bytes in flight, at least 1. A single message may exceed it. Default
+    /// 64 MiB.
     #[must_use]
     pub fn window_bytes(mut self, bytes: usize) -> Self {
         self.window_bytes = bytes;
         self
     }
 
-    /// Most messages in a batch, 1 to 4096. Default 256. Nothing waits for a batch to fill unless
-    /// [`linger`](Self::linger) says so: what is handed in while the connection is busy goes together.
+    /// Sets the maximum messages per batch, 1 to 4096. Default 256. Messages sent while the connection is
+    /// busy are batched; the producer waits for a batch to fill only if [`linger`](Self::linger) is set.
     #[must_use]
     pub fn batch_messages(mut self, messages: usize) -> Self {
         self.batch_messages = messages;
         self
     }
 
-    /// Most bytes in a batch, 1 to 16 MiB. A single message may be larger. Default 256 KiB.
+    /// Sets the maximum batch size, 1 byte to 16 MiB. A single message may exceed it. Default 256 KiB.
     #[must_use]
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.batch_bytes = bytes;
         self
     }
 
-    /// How long a message waits for others to fill its batch, 0 to 10 s. Default 0. More of it makes batches
-    /// larger, which costs less for each message, and receipts later. [`Producer::flush`] and
-    /// [`Producer::close`] wait for nothing.
+    /// Sets how long a message waits for its batch to fill, 0 to 10 s. Default 0. Higher values reduce the
+    /// cost per message and add latency. [`Producer::flush`] and [`Producer::close`] send immediately.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// Whether nothing is stored after a message that was refused: what was handed in behind it ends with
-    /// [`Error::Behind`], and the producer is over. Default: the others are stored, and close the gap.
+    /// Stops the producer at the first rejected message: all later messages fail with [`Error::Behind`] and
+    /// are not stored. By default, only the rejected messages fail and later ones are stored.
     #[must_use]
     pub fn end_with_refusal(mut self, ends: bool) -> Self {
         self.ends_with_refusal = ends;
@@ -151,13 +152,15 @@ impl<T, C> ProducerBuilder<T, C> {
     fn check(&self) -> Result<(), Error> {
         let bad = |text: &str| Err(Error::Config(text.to_owned()));
         match self {
-            _ if !(1..=PRODUCER_WINDOW_MAX).contains(&self.window) => bad("window: 1 to 262144 messages"),
-            _ if self.window_bytes == 0 => bad("window_bytes: at least 1"),
+            _ if !(1..=PRODUCER_WINDOW_MAX).contains(&self.window) => bad("window must be 1 to 262144"),
+            _ if self.window_bytes == 0 => bad("window_bytes must be at least 1"),
             _ if !(1..=PUBLISH_MESSAGES_MAX).contains(&self.batch_messages) => {
-                bad("batch_messages: 1 to 4096 messages")
+                bad("batch_messages must be 1 to 4096")
             }
-            _ if !(1..=BODY_BYTES_MAX).contains(&self.batch_bytes) => bad("batch_bytes: 1 to 16 MiB"),
-            _ if self.linger > LINGER_MAX => bad("linger: at most 10 s"),
+            _ if !(1..=BODY_BYTES_MAX).contains(&self.batch_bytes) => {
+                bad("batch_bytes must be 1 B to 16 MiB")
+            }
+            _ if self.linger > LINGER_MAX => bad("linger must be at most 10 s"),
             _ => Ok(()),
         }
     }
@@ -167,9 +170,9 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     /// Opens the session.
     ///
     /// # Errors
-    /// [`Error::Config`] for a setting out of its range; reasons `INVALID`, `UNKNOWN_NAMESPACE`,
-    /// `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`]: a session that was opened without an answer
-    /// expires by itself.
+    /// [`Error::Config`] if a setting is out of range; [`Error::Refused`] with reason `INVALID`,
+    /// `UNKNOWN_NAMESPACE` or `LIMIT_REACHED`; [`Error::NoLeader`]; [`Error::Unknown`] if the response was
+    /// lost, in which case any session that was created expires.
     pub async fn open(self) -> Result<Producer<T, C>, Error> {
         self.check()?;
         let Core { calls, tracer, .. } = self.core;
@@ -215,17 +218,17 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
     }
 }
 
-/// An open producer session. Messages are stored in the order in which `send` was called, each once, whatever
-/// happens to leaders and connections meanwhile.
+/// An idempotent producer session. Messages are stored exactly once, in the order of the `send` calls, across
+/// disconnects and leader changes.
 ///
-/// If a message has no receipt when the client's timeout has passed since its `send`, the producer fails:
-/// that message and all after it end with [`Error::Unknown`] (if they were sent) or the reason why they could
-/// not be sent, in order, so nothing later is stored in front of a gap. Opening the session again by its name
-/// tells how far it got. So it does when a message that was stored without a receipt is refused one for good,
-/// since its queue is gone.
+/// If a message is not confirmed within the client's timeout after `send`, the producer fails. That message
+/// and all later ones fail in order, with [`Error::Unknown`] if they were sent and otherwise with the cause,
+/// so no message is stored after a gap. The producer also fails if the receipt for a stored message cannot be
+/// recovered because its queue was deleted. Reopen the session by name to find out how many messages were
+/// stored.
 ///
-/// Dropping it stops at once and leaves the session to expire on the server; [`Producer::close`] is the
-/// orderly end.
+/// Dropping the producer stops it immediately and leaves the session to expire on the server.
+/// [`Producer::close`] shuts down gracefully.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error};
@@ -254,21 +257,21 @@ pub struct Producer<T, C> {
 }
 
 impl<T, C: Codec<T>> Producer<T, C> {
-    /// Hands a message in, and waits until it is stored. Messages that are published one by one like this
-    /// travel one by one: where there are many, [`Producer::send`] them.
+    /// Publishes a message and waits until it is stored. Sequential calls are not batched; use
+    /// [`Producer::send`] for throughput.
     ///
     /// # Errors
-    /// As [`Producer::send`] and [`Pending`].
+    /// Same as [`Producer::send`] and [`Pending`].
     pub async fn publish(&self, message: impl Into<Message<T>>) -> Result<Receipt, Error> {
         self.send(message).await?.await
     }
 
-    /// Hands a message in, waiting for room in the window. The result is a future of its own: keep it, and
-    /// await it when the receipt matters.
+    /// Queues a message for sending, waiting while the in-flight window is full. Await the returned
+    /// [`Pending`] to get the receipt.
     ///
-    /// Its place in the order is that of the first poll of this future: one that was polled once and then
-    /// left alone while others are handed in keeps its place before them, and they wait for it. Cancel safe:
-    /// if this future is dropped, the message was not handed in.
+    /// Messages are ordered by the first poll of this future. A future that is polled once and then left idle
+    /// keeps its place and blocks later sends. Cancel safe: if the future is dropped, the message is not
+    /// sent.
     ///
     /// ```no_run
     /// # use quorate_client::{Error, Json, Producer};
@@ -285,7 +288,7 @@ impl<T, C: Codec<T>> Producer<T, C> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Encode`]; or why the producer failed earlier.
+    /// [`Error::Encode`], or the error with which the producer failed earlier.
     pub async fn send(&self, message: impl Into<Message<T>>) -> Result<Pending, Error> {
         self.hand_in(message.into()).instrument(tracing::debug_span!("publish", queue = &*self.queue)).await
     }
@@ -298,7 +301,7 @@ impl<T, C: Codec<T>> Producer<T, C> {
         let message = self.encoder.lock().encode(message.meta, body);
         if message.len() > REQUEST_BYTES_MAX {
             let problem =
-                format!("{} bytes with all that belongs to it; a body has at most 16 MiB", message.len());
+                format!("message too large: {} bytes with metadata; the body limit is 16 MiB", message.len());
             return Err(Error::Encode(problem));
         }
         let bytes = ledger::bytes(&message);
@@ -323,15 +326,16 @@ impl<T, C> Producer<T, C> {
         &self.session
     }
 
-    /// How many messages the session had stored when this producer opened it: those of earlier holders.
+    /// Number of messages that earlier holders of the session had stored when this producer opened it.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }
 
-    /// Waits until everything handed in so far has its receipt or its error.
+    /// Waits until every message sent so far is confirmed or has failed.
     ///
     /// # Errors
-    /// Why the producer failed. A message that was refused on its own shows only in its [`Pending`].
+    /// The error with which the producer failed. The rejection of an individual message is reported only by
+    /// its [`Pending`].
     pub async fn flush(&self) -> Result<(), Error> {
         let _ = self.commands.send(Command::Flush); // if it is over, the window says why
         // The semaphore is fair: the whole window becomes free when all that came before has been answered.
@@ -339,12 +343,13 @@ impl<T, C> Producer<T, C> {
         all.map(drop).map_err(|_| self.shared.failure())
     }
 
-    /// Flushes, then ends the session on the server, which forgets its name.
+    /// Flushes, then ends the session on the server and frees its name.
     ///
     /// # Errors
-    /// As [`Producer::flush`]; reason `PRODUCER_FENCED`; [`Error::NoLeader`] if the end could not be told to
-    /// a leader in time, [`Error::Unknown`] if it was and no answer came: everything handed in has its
-    /// receipt nevertheless, and the session expires by itself.
+    /// The errors of [`Producer::flush`]; [`Error::Refused`] with reason `PRODUCER_FENCED`;
+    /// [`Error::NoLeader`] if the close could not be sent to a leader in time; [`Error::Unknown`] if it was
+    /// sent but got no response. In the last two cases all messages have been flushed and the session expires
+    /// on its own.
     pub async fn close(self) -> Result<(), Error> {
         self.flush().await?;
         let (reply, closed) = oneshot::channel();

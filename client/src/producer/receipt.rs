@@ -1,4 +1,4 @@
-//! What a producer is told of a message.
+//! Publish receipts and the future that resolves to one.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use tokio::task::coop::unconstrained;
 
 use crate::error::Error;
 
-/// The message is on the disks of a majority.
+/// Publisher confirm: the message is on disk on a majority of nodes.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, Json, Producer, Receipt};
@@ -21,13 +21,14 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Its position in the queue.
+    /// Position of the message in the queue.
     pub position: u64,
-    /// Whether the queue already held it from an attempt whose answer was lost.
+    /// Whether the message was already stored, either by an attempt whose response was lost or under the same
+    /// message id.
     pub duplicate: bool,
 }
 
-/// A message on its way: resolves to its [`Receipt`], or to what became of it.
+/// An in-flight message: a future that resolves to its [`Receipt`] or an error.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, Json, Producer};
@@ -37,7 +38,7 @@ pub struct Receipt {
 /// # Ok(())
 /// # }
 /// ```
-#[must_use = "whether the message was stored shows only here"]
+#[must_use = "await this to find out whether the message was stored"]
 #[derive(Debug)]
 pub struct Pending {
     pub(super) receipt: oneshot::Receiver<Result<Receipt, Error>>,

@@ -1,4 +1,4 @@
-//! What the producer and its task share.
+//! State shared by a producer and its task: the in-flight window and the fatal error.
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

@@ -1,4 +1,4 @@
-//! Opening the stream of a producer session at the leader.
+//! Opens a producer session's gRPC stream to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,7 @@ async fn open(channel: Channel, request: v1::OpenProducer) -> Result<Opened, Sta
         .max_decoding_message_size(MESSAGE_BYTES_MAX);
     let (requests, outgoing) = mpsc::channel(REQUESTS_QUEUED);
     let first = v1::PublishRequest { request: Some(Request::Open(request)) };
-    requests.try_send(first).map_err(|_| Status::internal("a new channel has room"))?;
+    requests.try_send(first).map_err(|_| Status::internal("failed to queue the first request"))?;
     let mut responses = client.publish(ReceiverStream::new(outgoing)).await?.into_inner();
     match responses.message().await?.and_then(|message| message.response) {
         Some(Response::Opened(opened)) => Ok((requests, responses, opened)),

@@ -1,10 +1,10 @@
-//! Forward rules of a subscription.
+//! Forward (dead-letter) rules of a subscription.
 
 use quorate_proto::v1;
 
-/// Which queues get copies of the messages that a subscription gives up, in the same entry of the log. The
-/// queues are in its namespace, and exist when this is set. The headers of a copy whose names begin with
-/// `forwarded-` say where it came from, and why.
+/// Dead-letter routing: the queues that receive a copy of each message that a subscription gives up on,
+/// atomically with that event. The queues must be in the same namespace and exist when this is set. The
+/// copy's headers with the prefix `forwarded-` give its origin and the reason.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Forward, SubscriptionSettings};
@@ -19,15 +19,16 @@ use quorate_proto::v1;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "DeadLetter")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forward {
-    /// Gets messages that failed too often, or that too many consumers died with.
+    /// Queue for messages that reached `max_attempts` or `max_deaths`.
     pub exhausted: Option<String>,
-    /// Gets messages that a consumer parked.
+    /// Queue for messages parked by a consumer.
     pub parked: Option<String>,
-    /// Gets messages whose time to live was over.
+    /// Queue for messages whose TTL elapsed.
     pub expired: Option<String>,
-    /// Gets messages that a limit or the bounds of what is retained removed.
+    /// Queue for messages dropped by a length, size or retention limit.
     pub dropped: Option<String>,
 }
 

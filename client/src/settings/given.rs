@@ -1,5 +1,5 @@
-//! Values that were given, as the wire has them: there a zero means the default, so a zero that was asked for
-//! has to be refused here.
+//! Converts optional settings to and from protobuf. Zero means "default" on the wire, so an explicit zero is
+//! rejected here.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::error::Error;
 /// Whole milliseconds.
 pub(crate) fn millis(what: &str, duration: Option<Duration>) -> Result<u64, Error> {
     match duration.map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)) {
-        Some(0) => Err(Error::Config(format!("{what}: at least 1 ms"))),
+        Some(0) => Err(Error::Config(format!("{what} must be at least 1 ms"))),
         Some(ms) => Ok(ms),
         None => Ok(0),
     }
@@ -17,7 +17,7 @@ pub(crate) fn millis(what: &str, duration: Option<Duration>) -> Result<u64, Erro
 /// A number that is not zero.
 pub(super) fn at_least_one<T: Default + PartialEq>(what: &str, number: Option<T>) -> Result<T, Error> {
     match number {
-        Some(number) if number == T::default() => Err(Error::Config(format!("{what}: at least 1"))),
+        Some(number) if number == T::default() => Err(Error::Config(format!("{what} must be at least 1"))),
         number => Ok(number.unwrap_or_default()),
     }
 }

@@ -1,4 +1,4 @@
-//! Settings of queues and subscriptions: what is asked for, and what is told of those that are there.
+//! Queue and subscription settings, used in both requests and responses.
 
 mod forward;
 mod given;

@@ -1,4 +1,4 @@
-//! Settings of a queue.
+//! Queue settings and retention policies.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::given::{at_least_one, millis, told, told_ms};
 use super::subscription::{OnFull, SubscriptionSettings};
 use crate::error::Error;
 
-/// Settings of a queue; what is not given is the default.
+/// Queue settings. Unset fields use the defaults.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -26,29 +26,31 @@ use crate::error::Error;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
-    /// How long after it was due a message expires that does not say so itself; at most 10 years. Default:
-    /// never.
+    /// Time to live for messages without their own, counted from when they become due; at most 10 years.
+    /// Default: no expiry.
     pub ttl: Option<Duration>,
-    /// Whether messages may have a priority. Not together with an order.
+    /// Enables message priorities. Cannot be combined with ordered subscriptions.
     pub priorities: bool,
-    /// Most messages that any of its subscriptions may have, at least 1. Default: no limit.
+    /// Maximum unfinished messages in any one subscription, at least 1. Default: no limit.
     pub max_length: Option<u64>,
-    /// Most encoded bytes of messages that any of its subscriptions may have, at least 1. Default: no limit.
+    /// Maximum encoded bytes of unfinished messages in any one subscription, at least 1. Default: no limit.
     pub max_bytes: Option<u64>,
-    /// What happens to a publish that there is no room for; only with a limit. Default [`OnFull::Reject`].
+    /// Policy for a publish that would exceed `max_length` or `max_bytes`; requires one of them. Default
+    /// [`OnFull::Reject`].
     pub on_full: Option<OnFull>,
-    /// When its messages leave the disk. Default: when every subscription is done with them.
+    /// Retention policy. By default, messages are kept until every subscription is done with them. A time,
+    /// size or count rule without `until_done` also drops unread messages.
     pub retain: Retain,
-    /// Patterns of subjects, such as `orders.*.created` or `orders.>`, at most 16: what is published to a
-    /// subject that one of them matches ([`crate::Transaction::route`]) gets into the queue.
+    /// Subject patterns bound to the queue, such as `orders.*.created` or `orders.>`; at most 16. The queue
+    /// receives messages published by [`crate::Transaction::route`] whose subject matches one of them.
     pub routes: Vec<String>,
-    /// How many bytes its trace may have, 64 KiB to 1 GiB, for [`crate::Queues::trace`]. The oldest goes
-    /// first. Default: none is kept.
+    /// Size limit of the message history for [`crate::Queues::trace`], 64 KiB to 1 GiB. The oldest events are
+    /// dropped first. Default: tracing is disabled.
     pub trace_bytes: Option<u64>,
 }
 
-/// A queue that is to be created: its own settings, and those of its subscription `default`. Either of them
-/// will do where the other is to be the default.
+/// Settings for a new queue and its `default` subscription. Converts from [`QueueSettings`] or
+/// [`SubscriptionSettings`], with defaults for the other.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -64,9 +66,9 @@ pub struct QueueSettings {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewQueue {
-    /// Its own settings.
+    /// Queue-level settings.
     pub settings: QueueSettings,
-    /// Settings of its subscription `default`.
+    /// Settings of the `default` subscription.
     pub default_subscription: SubscriptionSettings,
 }
 
@@ -82,9 +84,12 @@ impl From<SubscriptionSettings> for NewQueue {
     }
 }
 
-/// When messages leave the disk: the batches in which they were published, each as a whole. All but
-/// `until_done` are bounds, and a batch is within them as long as each that is given keeps it. Without any of
-/// them it is `until_done`.
+/// A queue's retention policy. It applies to whole publish batches. Every field except `until_done` is a
+/// limit, and a batch is deleted once it exceeds any limit that is set. With no limits, the policy is
+/// `until_done`.
+///
+/// **A time, size or count limit alone also drops unread and leased messages.** Set `until_done` as well to
+/// keep them.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -96,44 +101,46 @@ impl From<SubscriptionSettings> for NewQueue {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "Retention")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retain {
-    /// Nothing leaves that some subscription is not done with; what is within the bounds stays even then, and
-    /// can be read again. Without it a batch leaves as soon as it is not within the bounds, whoever is not
-    /// done with it or holds it.
+    /// Never deletes a message until every subscription is done with it. Finished messages are then kept for
+    /// replay while within the limits. If false, a batch is deleted as soon as it exceeds a limit, even if it
+    /// is unread or leased.
     pub until_done: bool,
-    /// Keeps what was published less than so long ago, 1 ms to 10 years.
+    /// Time limit: keeps a batch for this long after publishing, 1 ms to 10 years.
     pub age: Option<Duration>,
-    /// Keeps what fewer than so many encoded bytes were published after, at least 1.
+    /// Size limit: keeps a batch until this many encoded bytes have been published after it; at least 1.
     pub bytes: Option<u64>,
-    /// Keeps what fewer than so many messages were published after, at least 1.
+    /// Count limit: keeps a batch until this many messages have been published after it; at least 1.
     pub count: Option<u64>,
-    /// Keeps the latest message of each key; a message without one is refused. Stays as it was set.
+    /// Log compaction: keeps the latest message of each key and rejects messages without a key. Fixed when
+    /// the queue is created.
     pub latest_per_key: bool,
 }
 
 impl Retain {
-    /// Until every subscription is done with them.
+    /// Keeps messages until every subscription is done with them.
     pub fn until_done() -> Self {
         Self { until_done: true, ..Self::default() }
     }
 
-    /// For a time; a log.
+    /// Keeps messages for this long, then drops them even if they are unread.
     pub fn for_time(age: Duration) -> Self {
         Self { age: Some(age), ..Self::default() }
     }
 
-    /// So many bytes; a log.
+    /// Keeps about this many bytes of the newest messages, and drops older ones even if they are unread.
     pub fn size(bytes: u64) -> Self {
         Self { bytes: Some(bytes), ..Self::default() }
     }
 
-    /// So many messages; a log.
+    /// Keeps about this many of the newest messages, and drops older ones even if they are unread.
     pub fn count(count: u64) -> Self {
         Self { count: Some(count), ..Self::default() }
     }
 
-    /// The latest message of each key; a log.
+    /// Keeps the latest message of each key, and drops superseded ones even if they are unread.
     pub fn latest_per_key() -> Self {
         Self { latest_per_key: true, ..Self::default() }
     }

@@ -1,4 +1,4 @@
-//! Settings of a subscription.
+//! Subscription settings: ordering, leases, retries and limits.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::given::{at_least_one, millis, told, told_ms};
 use crate::error::Error;
 use crate::select::Filter;
 
-/// How a subscription orders the messages it hands out.
+/// Delivery order guaranteed by a subscription.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, DeliveryOrder, SubscriptionSettings};
@@ -21,19 +21,19 @@ use crate::select::Filter;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DeliveryOrder {
-    /// Competing consumers; a returned message keeps its position.
+    /// No ordering guarantee: consumers compete for messages. A requeued message keeps its position.
     #[default]
     None,
-    /// One active consumer; no message overtakes an earlier one.
+    /// Strict queue order with a single active consumer; no message overtakes an earlier one.
     Total,
-    /// The same inside each key; keys run in parallel over any number of consumers. A message without a key
-    /// is a key of its own.
+    /// Strict order per key. Different keys are processed in parallel by any number of consumers. Messages
+    /// without a key are independent of each other.
     Key,
-    /// One that this version of the client does not know, by its number on the wire; passed on as it is.
+    /// A value unknown to this client version, with its protobuf number. It is sent back unchanged.
     Other(i32),
 }
 
-/// What becomes of a message that has failed too often.
+/// Policy for a message that has reached its retry limit.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, OnExhausted, DeliveryOrder, SubscriptionSettings};
@@ -50,20 +50,21 @@ pub enum DeliveryOrder {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnExhausted {
-    /// It is parked, and in nobody's way.
+    /// Parks (dead-letters) the message; later messages continue.
     #[default]
     Park,
-    /// It is parked, and so is whatever follows it under its key; only with [`DeliveryOrder::Key`].
+    /// Parks the message and all later messages with its key. Requires [`DeliveryOrder::Key`].
     ParkKey,
-    /// It is parked where it stands: what follows it in its order waits. Not with [`DeliveryOrder::None`].
+    /// Parks the message in place, blocking later messages in the same order. Not allowed with
+    /// [`DeliveryOrder::None`].
     Block,
-    /// It is done.
+    /// Discards the message.
     Discard,
-    /// One that this version of the client does not know, by its number on the wire; passed on as it is.
+    /// A value unknown to this client version, with its protobuf number. It is sent back unchanged.
     Other(i32),
 }
 
-/// What happens to a publish that a queue or subscription has no room for.
+/// Overflow policy for a publish that would exceed a queue or subscription limit.
 ///
 /// ```no_run
 /// # use quorate_client::{Error, OnFull, QueueSettings};
@@ -79,17 +80,17 @@ pub enum OnExhausted {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnFull {
-    /// It is refused with the reason `QUEUE_FULL`.
+    /// Rejects the publish with reason `QUEUE_FULL`.
     #[default]
     Reject,
-    /// The oldest messages make room, whoever holds them. Only a message that alone is bigger than
-    /// `max_bytes` is refused.
+    /// Drops the oldest messages, even leased ones. A publish is rejected only if a single message is larger
+    /// than `max_bytes`.
     DropOldest,
-    /// One that this version of the client does not know, by its number on the wire; passed on as it is.
+    /// A value unknown to this client version, with its protobuf number. It is sent back unchanged.
     Other(i32),
 }
 
-/// Settings of a subscription; what is not given is the default.
+/// Subscription settings. Unset fields use the defaults.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -108,37 +109,37 @@ pub enum OnFull {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubscriptionSettings {
-    /// Default [`DeliveryOrder::None`]. Stays as it was set.
+    /// Delivery order, fixed at creation. Default [`DeliveryOrder::None`].
     pub order: DeliveryOrder,
-    /// Length of a lease, 100 ms to 12 h. Default 30 s.
+    /// Lease duration (visibility timeout), 100 ms to 12 h. Default 30 s.
     pub lease: Option<Duration>,
-    /// Backoff of a failed message: doubles from the first to the second, at most 30 days. Default 1 s to 60
-    /// s.
+    /// Initial and maximum retry backoff, at most 30 days. The delay doubles with each failure. Default 1 s
+    /// to 60 s.
     pub backoff: Option<(Duration, Duration)>,
-    /// By how many percent a backoff may be shorter, at random; 0 to 100. Default 20.
+    /// Maximum random reduction of a backoff, in percent; 0 to 100. Default 20.
     pub jitter_percent: Option<u8>,
-    /// A message that failed so often is exhausted, at least 1. Default: none ever is.
+    /// Retry limit: a message is exhausted after this many failed attempts, at least 1. Default: unlimited.
     pub max_attempts: Option<u32>,
-    /// What becomes of exhausted messages; only with `max_attempts`. Default [`OnExhausted::Park`].
+    /// Policy for exhausted messages; requires `max_attempts`. Default [`OnExhausted::Park`].
     pub on_exhausted: Option<OnExhausted>,
-    /// A message is exhausted, too, when so many consumers died one after the other with it in hand, 3 to
-    /// 1,000,000. After the second it is handed out alone, so that none is parked for another. Default 5.
+    /// Poison message limit: a message is also exhausted after this many consecutive consumers died while
+    /// holding it, 3 to 1,000,000. After the second death it is delivered in isolation, so that other
+    /// messages are not blamed. Default 5.
     pub max_deaths: Option<u32>,
-    /// How many messages of one key may be leased at once, 1 to 256; only with [`DeliveryOrder::Key`]. Stays
-    /// as it was set. Default 1.
+    /// Maximum number of messages leased at once per key, 1 to 256. Requires [`DeliveryOrder::Key`] and is
+    /// fixed at creation. Default 1.
     pub per_key_inflight: Option<u32>,
-    /// Messages are acknowledged before they are sent: at most once. Concerns consumers that attach from then
-    /// on.
+    /// Acknowledges messages before sending them (at-most-once delivery). A change applies to consumers that
+    /// attach afterwards.
     pub auto_ack: bool,
-    /// Most messages that it may have, at least 1, so that a forgotten subscription cannot fill the disk.
+    /// Maximum unfinished messages, at least 1, so that an abandoned subscription cannot fill the disk.
     /// Default: no limit.
     pub max_lag: Option<u64>,
-    /// What happens to a publish that would make it lag further; only with `max_lag`. Default
-    /// [`OnFull::Reject`].
+    /// Policy for a publish that would exceed `max_lag`; requires `max_lag`. Default [`OnFull::Reject`].
     pub on_lag: Option<OnFull>,
-    /// Which messages it takes. Default: all of them.
+    /// Selects the messages to deliver. Default: all messages.
     pub filter: Option<Filter>,
-    /// Which queues get copies of what it gives up. Default: none.
+    /// Dead-letter queues for messages that the subscription gives up on. Default: none.
     pub forward: Forward,
 }
 

@@ -1,4 +1,4 @@
-//! Working on several messages at once: a handler for each batch.
+//! Batch workers, which pass several messages to each handler call.
 
 use std::future::{Future, pending};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -23,14 +23,15 @@ use crate::consumer::{Delivery, Outcome};
 use crate::error::Error;
 use crate::transaction::Transaction;
 
-/// A worker whose handler gets several messages at once, such as rows for a bulk insert: see
+/// A worker whose handler receives several messages at once, such as rows for a bulk insert. See
 /// [`Worker::batches`].
 ///
-/// - A batch is what has arrived, in the order of the subscription: one message at least. One batch is
-///   handled at a time; another worker handles others.
-/// - What the handler returns is for all of them: see [`Handled`]. A transaction acknowledges all.
-/// - If a batch fails, its messages are handled again one at a time, in batches of one. So only those fail
-///   that are at fault, and no attempt is counted of the others.
+/// - A batch holds one or more messages in subscription order. Each worker handles one batch at a time; run
+///   more workers for parallelism.
+/// - The handler's return value applies to the whole batch; see [`Handled`]. A transaction acknowledges every
+///   message in it.
+/// - If a batch fails, its messages are handled again in batches of one, so only the faulty ones count a
+///   failed attempt.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -54,19 +55,19 @@ pub struct Batches<T, C> {
 }
 
 impl<T, C> Worker<T, C> {
-    /// Has the handler called for up to `size` messages at once, 1 to 512. A batch waits `linger` for more
-    /// after its first message, at most a quarter of a lease; zero: it is what has arrived.
-    /// [`Worker::concurrency`] has no effect then, and [`Worker::rate_limit`] counts batches.
+    /// Calls the handler with up to `size` messages at once, 1 to 512. After its first message, a batch waits
+    /// up to `linger` for more, capped at a quarter of the lease; zero takes only what has already arrived.
+    /// [`Worker::concurrency`] then has no effect, and [`Worker::rate_limit`] counts batches.
     pub fn batches(self, size: usize, linger: Duration) -> Batches<T, C> {
         Batches { worker: self.concurrency(size), size, linger }
     }
 }
 
 impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
-    /// Works until an error comes that no retry mends.
+    /// Runs until a fatal error occurs.
     ///
     /// # Errors
-    /// As [`Worker::run`].
+    /// Same as [`Worker::run`].
     pub async fn run<H, F>(self, handler: H) -> Result<(), Error>
     where
         H: Fn(Vec<Job<T>>) -> F,
@@ -75,10 +76,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         self.run_until(pending::<()>(), handler).await
     }
 
-    /// Works until `stop` is over, whatever it returns: see [`Worker::run_until`].
+    /// Runs until `stop` resolves; see [`Worker::run_until`].
     ///
     /// # Errors
-    /// As [`Worker::run`].
+    /// Same as [`Worker::run`].
     pub async fn run_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), Error>
     where
         H: Fn(Vec<Job<T>>) -> F,
@@ -86,7 +87,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
     {
         let Self { worker, size, linger } = self;
         if size as u64 > SETTLE_MESSAGES_MAX {
-            return Err(Error::Config(format!("a batch has 1 to {SETTLE_MESSAGES_MAX} messages")));
+            return Err(Error::Config(format!("batch size must be 1 to {SETTLE_MESSAGES_MAX}")));
         }
         let (credit, pace) = (worker.credit()?, RateLimiter::new(worker.rate)?);
         let Worker { core, consumer, grace, rules, .. } = worker;
@@ -181,7 +182,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     {
         if batch.len() > 1 {
             let Some(why) = self.together(&batch, handler).await else { return };
-            tracing::warn!(messages = batch.len(), "a batch failed, and is handled one at a time: {why}");
+            tracing::warn!(
+                messages = batch.len(),
+                "batch failed; handling its messages one at a time: {why}"
+            );
         }
         let lanes = self.consumer.lanes();
         for delivery in batch {
@@ -242,7 +246,7 @@ async fn commit<T>(mut transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> 
     }
     let error = transaction.commit().await.err()?;
     if !is_nobodys_fault(&error) && (error.is_no_leader() || error.is_out_of_time()) {
-        tracing::warn!(%error, "whether the transaction was committed is not known");
+        tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
         // If it was, the leases are over, and this is refused.
         batch.iter().for_each(|delivery| delivery.settle_shared(Outcome::release()));
         return None;

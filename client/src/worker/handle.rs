@@ -1,4 +1,4 @@
-//! One message: handled while its lease is kept, then settled.
+//! Runs the handler for one message while renewing its lease, then settles the message.
 
 use std::any::Any;
 use std::future::Future;
@@ -50,7 +50,7 @@ impl<T> Handling<T> {
                 Handled::Settle(outcome) => delivery.settle_shared(outcome),
                 Handled::Commit(transaction) => return self.commit(*transaction).await,
                 Handled::Fail(reason) => {
-                    tracing::warn!("the handler failed, and the message is retried: {reason}");
+                    tracing::warn!("handler failed; retrying the message: {reason}");
                     delivery.settle_shared(Outcome::retry().because(reason));
                 }
                 Handled::Again(reason) => return self.again(reason).await,
@@ -72,7 +72,7 @@ impl<T> Handling<T> {
             tracing::warn!("the lease was revoked; the handler was cancelled");
             return;
         }
-        tracing::warn!("the lease ran out and could not be extended; the handler was cancelled");
+        tracing::warn!("the lease expired and could not be extended; the handler was cancelled");
         delivery.settle_shared(Outcome::release());
     }
 
@@ -84,19 +84,19 @@ impl<T> Handling<T> {
         };
         let Err(error) = acked.commit().await else { return None };
         if lost(&error) {
-            tracing::warn!("the lease was lost before the transaction was committed: nothing of it happened");
+            tracing::warn!("the lease was lost before the commit; the transaction was not applied");
             return None;
         }
         if is_nobodys_fault(&error) {
             return self.again(error.to_string()).await;
         }
         if error.is_no_leader() || error.is_out_of_time() {
-            tracing::warn!(%error, "whether the transaction was committed is not known");
+            tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
             // If it was, the lease is over, and this is refused. Nobody failed otherwise, either.
             delivery.settle_shared(Outcome::release());
             return None;
         }
-        tracing::warn!(%error, "the transaction was not committed; the message is retried");
+        tracing::warn!(%error, "transaction failed; retrying the message");
         delivery.settle_shared(Outcome::retry().because(error.to_string()));
         None
     }
@@ -106,18 +106,18 @@ impl<T> Handling<T> {
     async fn again(self, why: String) -> Option<Again<T>> {
         let Again { delivery, races } = &self.message;
         if self.on_conflict == OnConflict::Retry {
-            tracing::info!("the message is retried: {why}");
+            tracing::info!("retrying the message: {why}");
             delivery.settle_shared(Outcome::retry().because(why));
             return None;
         }
         if *races >= RACES_MAX {
             tracing::warn!(
-                "put off for {PUT_OFF:?} after {RACES_MAX} attempts that nobody is to blame for: {why}"
+                "message postponed for {PUT_OFF:?} after {RACES_MAX} conflicts or transient errors: {why}"
             );
             delivery.settle_shared(Outcome::snooze(PUT_OFF));
             return None;
         }
-        tracing::debug!("the handler runs again: {why}");
+        tracing::debug!("rerunning the handler: {why}");
         let longest = PAUSE_FIRST.saturating_mul(1 << races.min(&16)).min(PAUSE_LAST);
         let drawn = self.core.calls.router.random().next_u64() % 1000;
         let pause = longest.mul_f64(drawn as f64 / 1000.0);

@@ -1,4 +1,4 @@
-//! What a handler returns.
+//! Converts a handler's return value to a message outcome.
 
 use std::any::Any;
 use std::fmt::Display;
@@ -7,18 +7,18 @@ use crate::consumer::Outcome;
 use crate::error::{Error, Unmet};
 use crate::transaction::Transaction;
 
-/// What becomes of a message that was handled. Handlers return whatever turns into it:
+/// The result of handling a message. Handlers can return any type that converts to it:
 ///
-/// | returned | |
+/// | Return value | Effect |
 /// |---|---|
-/// | `()` | acknowledged |
-/// | [`Outcome`] | that |
-/// | [`Transaction`] | committed with the acknowledgement; if it is refused, retried with the reason |
-/// | `Result<_, E>` | `Ok`: one of the above; `Err`: retried after the backoff, with its text as the reason |
+/// | `()` | The message is acknowledged. |
+/// | [`Outcome`] | The message is settled with that outcome. |
+/// | [`Transaction`] | Committed with the acknowledgement; if rejected, the message is retried. |
+/// | `Result<_, E>` | `Ok`: as above. `Err`: retried after the backoff, with the error as the reason. |
 ///
-/// A transaction that lost a race is nobody's fault, and no leader to ask is not either: then the handler
-/// runs again. The same is true of an `Err` that says so, if it is an [`Error`] of this client, also as a
-/// `Box<dyn std::error::Error>` with or without `Send + Sync`.
+/// A transaction conflict or an unavailable leader does not count as a failure: the handler runs again. This
+/// includes an `Err` that holds such an [`Error`], directly or as a `Box<dyn std::error::Error>` with or
+/// without `Send + Sync`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -42,11 +42,11 @@ use crate::transaction::Transaction;
 pub enum Handled {
     /// Settles the message.
     Settle(Outcome),
-    /// Commits it, with the acknowledgement.
+    /// Commits the transaction together with the acknowledgement.
     Commit(Box<Transaction>),
-    /// The handler failed, for this reason: the message is retried after the backoff.
+    /// The handler failed for this reason. The message is retried after the backoff.
     Fail(String),
-    /// Nobody is to blame, for this reason: see [`OnConflict`](crate::OnConflict).
+    /// A conflict or transient error occurred, for this reason; see [`OnConflict`](crate::OnConflict).
     Again(String),
 }
 

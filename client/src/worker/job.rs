@@ -1,4 +1,4 @@
-//! What a handler is given.
+//! The argument passed to a worker's handler.
 
 use std::fmt;
 use std::ops::Deref;
@@ -10,7 +10,7 @@ use crate::consumer::Delivery;
 use crate::core::Core;
 use crate::transaction::Transaction;
 
-/// A delivery in the hands of a handler, which reads it; what it returns settles it. Cheap to clone.
+/// A delivery passed to a handler. The handler's return value settles it. Cheap to clone.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Job};
@@ -32,13 +32,14 @@ impl<T> Job<T> {
         Self { delivery, core }
     }
 
-    /// Begins to collect a transaction. Returned from the handler, it is committed with the acknowledgement
-    /// of this message.
+    /// Starts building a transaction. If the handler returns it, it commits together with this message's
+    /// acknowledgement.
     pub fn transaction(&self) -> Transaction {
         Transaction::new(self.core.clone())
     }
 
-    /// A transaction that answers this message: see [`Transaction::reply`]. To be returned from the handler.
+    /// Builds a transaction that replies to this message, for the handler to return. See
+    /// [`Transaction::reply`].
     pub fn reply(&self, answer: &impl Serialize) -> Transaction {
         self.transaction().reply(&self.delivery, answer)
     }

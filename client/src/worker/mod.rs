@@ -1,4 +1,4 @@
-//! Working on messages: a handler for each, many at once, in order where there is one.
+//! Workers: run a handler for each message, concurrently but within the subscription's ordering.
 
 mod batches;
 mod handle;
@@ -31,21 +31,19 @@ use run::Run;
 /// Most handlers at once.
 const CONCURRENCY_MAX: usize = 32_768;
 
-/// Works on the messages of a subscription: [`Worker::run`] calls a handler for each.
+/// Processes a subscription's messages: [`Worker::run`] calls a handler for each one.
 ///
-/// - The lease of a message is extended while its handler runs, and while it waits for one. A handler whose
-///   lease is lost all the same is cancelled: its future is dropped at its next `await`, since somebody else
-///   may be at the message.
-/// - What the handler returns settles the message, or commits a transaction with its acknowledgement: see
-///   [`Handled`]. A handler that panics is one that failed.
-/// - What is nobody's fault counts no attempt: a transaction that lost a race, or no leader to ask, has the
-///   handler run again ([`Worker::on_conflict`]).
-/// - A failure is logged here and kept with the message. So is a handler that keeps its thread busy, or runs
-///   for minutes.
-/// - In order `total` one handler runs at a time, in order `key` one for each key; the next begins when the
-///   one before has returned. After a retry or release nothing that is behind it in its order is begun before
-///   it.
-/// - The worker stays attached whatever becomes of leaders and connections.
+/// - Leases are renewed while a message waits for a handler and while the handler runs. If a lease is lost
+///   anyway, the handler is cancelled at its next `await`, because another consumer may have the message.
+/// - The handler's return value settles the message, or commits a transaction with the acknowledgement; see
+///   [`Handled`]. A panic counts as a failure.
+/// - A transaction conflict or an unavailable leader does not count as an attempt: the handler runs again
+///   ([`Worker::on_conflict`]).
+/// - Failures are logged and stored with the message. A warning is logged if a handler blocks its thread or
+///   runs for minutes.
+/// - One handler runs at a time in `total` order, and one per key in `key` order. After a retry or release,
+///   later messages in the same order wait for that message.
+/// - The worker reconnects automatically after disconnects and leader changes.
 ///
 /// ```no_run
 /// use quorate_client::{Client, Error, Job};
@@ -98,66 +96,64 @@ impl<T, C> Worker<T, C> {
         Self { core, consumer, concurrency: 16, prefetch: None, grace, rate: None, rules }
     }
 
-    /// The subscription. Default `default`.
+    /// Sets the subscription to consume from. Default `default`.
     pub fn subscription(mut self, name: impl Into<String>) -> Self {
         self.consumer = self.consumer.subscription(name);
         self
     }
 
-    /// Most handlers at once, 1 to 32,768. Default 16. Where there is an order, it may allow fewer.
+    /// Sets the maximum number of concurrent handlers, 1 to 32,768. Default 16. Ordering may allow fewer.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.concurrency = handlers;
         self
     }
 
-    /// How many messages are leased ahead of a free handler, 0 to 32,768. Default: as many as there are
-    /// handlers. What waits here is kept from other workers, as long as it takes: take 0 where handlers take
-    /// long.
+    /// Sets how many extra messages are leased while all handlers are busy, 0 to 32,768. Default: the
+    /// concurrency. Prefetched messages are unavailable to other workers, so use 0 for slow handlers.
     pub fn prefetch(mut self, messages: u32) -> Self {
         self.prefetch = Some(messages);
         self
     }
 
-    /// How long handlers that run may take to finish when the worker is told to stop; then they are
-    /// cancelled. Default 15 s.
+    /// Sets the shutdown grace period, after which running handlers are cancelled. Default 15 s.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// What to do with a message whose body cannot be decoded. Default [`OnUndecodable::Park`].
+    /// Sets the policy for messages whose body cannot be decoded. Default [`OnUndecodable::Park`].
     pub fn on_undecodable(mut self, policy: OnUndecodable) -> Self {
         self.rules.on_undecodable = policy;
         self
     }
 
-    /// What to do when a handler's transaction lost a race. Default [`OnConflict::RunAgain`].
+    /// Sets the policy for transaction conflicts. Default [`OnConflict::RunAgain`].
     pub fn on_conflict(mut self, policy: OnConflict) -> Self {
         self.rules.on_conflict = policy;
         self
     }
 
-    /// How long a handler may take. One that takes longer is cancelled and has failed. Default: as long as it
-    /// likes; a warning says so after a minute.
+    /// Sets the handler timeout. A handler that exceeds it is cancelled and counts as failed. Default: no
+    /// timeout, with a warning after one minute.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.rules.timeout = Some(timeout);
         self
     }
 
-    /// Begins at most so many handlers a second, 1 to 1,000,000; as many as a tenth of a second allows may
-    /// begin together. Default: as many as there are messages.
+    /// Limits handler starts per second, 1 to 1,000,000, with bursts of up to a tenth of the limit. Default:
+    /// unlimited.
     pub fn rate_limit(mut self, handlers_per_second: u32) -> Self {
         self.rate = Some(handlers_per_second);
         self
     }
 
-    /// How long the session outlives its stream, 1 s to 1 h. Default 10 s.
+    /// Sets how long the session survives a disconnect, 1 s to 1 h. Default 10 s.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.consumer = self.consumer.session_timeout(timeout);
         self
     }
 
-    /// Shown to people where consumers are listed; at most 128 bytes.
+    /// Sets the display name shown in consumer listings, at most 128 bytes.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.consumer = self.consumer.name(name);
         self
@@ -165,19 +161,19 @@ impl<T, C> Worker<T, C> {
 
     fn credit(&self) -> Result<u32, Error> {
         if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
-            return Err(Error::Config(format!("concurrency: 1 to {CONCURRENCY_MAX} handlers")));
+            return Err(Error::Config(format!("concurrency must be 1 to {CONCURRENCY_MAX}")));
         }
         let handlers = u32::try_from(self.concurrency).unwrap_or(u32::MAX);
         let prefetch = self.prefetch.unwrap_or(handlers);
         if prefetch as usize > CONCURRENCY_MAX {
-            return Err(Error::Config(format!("prefetch: 0 to {CONCURRENCY_MAX} messages")));
+            return Err(Error::Config(format!("prefetch must be 0 to {CONCURRENCY_MAX}")));
         }
         Ok(handlers + prefetch)
     }
 }
 
 impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
-    /// Works in a task of its own, until it is [stopped](Working::stop).
+    /// Spawns the worker as a background task that runs until [stopped](Working::stop).
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error, Job};
@@ -199,12 +195,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         Working { stop, task: tokio::spawn(self.run_until(stopped, handler)) }
     }
 
-    /// Works until an error comes that no retry mends. Dropping the future cancels the handlers; their
-    /// messages are released when the session's timeout has passed.
+    /// Runs until a fatal error occurs. Dropping the future cancels the handlers, and their messages are
+    /// released after the session timeout.
     ///
     /// # Errors
-    /// [`Error::Config`] for a setting out of its range; as [`ConsumerBuilder::attach`]; what ends a
-    /// [`crate::Consumer`].
+    /// [`Error::Config`] if a setting is out of range; the errors of [`ConsumerBuilder::attach`]; any fatal
+    /// error of the [`crate::Consumer`].
     pub async fn run<H, F>(self, handler: H) -> Result<(), Error>
     where
         H: Fn(Job<T>) -> F,
@@ -213,12 +209,12 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         self.run_until(std::future::pending::<()>(), handler).await
     }
 
-    /// Works until `stop` is over, whatever it returns: `tokio::signal::ctrl_c()` will do. Then nothing new
-    /// is begun, what was leased ahead is given back at once, handlers that run may finish within
-    /// [`Worker::grace`], and everything is settled before this returns.
+    /// Runs until `stop` resolves, for example `tokio::signal::ctrl_c()`, then shuts down gracefully. No new
+    /// handlers start, prefetched messages are released immediately, running handlers get [`Worker::grace`]
+    /// to finish, and all messages are settled before this returns.
     ///
     /// # Errors
-    /// As [`Worker::run`]; as [`crate::Consumer::detach`].
+    /// Same as [`Worker::run`] and [`crate::Consumer::detach`].
     pub async fn run_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), Error>
     where
         H: Fn(Job<T>) -> F,
@@ -233,7 +229,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
     }
 }
 
-/// A worker in a task of its own. Dropping it stops the worker in an orderly way, without waiting for it.
+/// Handle to a worker running in the background. Dropping it starts a graceful shutdown without waiting.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, Job};
@@ -243,6 +239,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "WorkerHandle")]
 #[must_use = "a worker whose handle is dropped stops"]
 #[derive(Debug)]
 pub struct Working {
@@ -251,17 +248,17 @@ pub struct Working {
 }
 
 impl Working {
-    /// Begins nothing new, lets handlers finish as [`Worker::grace`] says, and waits until everything is
-    /// settled.
+    /// Stops the worker gracefully: running handlers get [`Worker::grace`] to finish. Waits until all
+    /// messages are settled.
     ///
     /// # Errors
-    /// What the worker ended with: see [`Worker::run`].
+    /// The error with which the worker ended; see [`Worker::run`].
     pub async fn stop(self) -> Result<(), Error> {
         drop(self.stop);
         self.task.await.unwrap_or(Err(Error::Closed("worker")))
     }
 
-    /// Whether it has ended by itself, which is with an error: [`Working::stop`] gives it.
+    /// Whether the worker has exited on its own because of an error, which [`Working::stop`] returns.
     pub fn is_over(&self) -> bool {
         self.task.is_finished()
     }

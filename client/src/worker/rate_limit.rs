@@ -1,4 +1,4 @@
-//! How often handlers may begin.
+//! Rate limiter for handler starts.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) struct RateLimiter {
 impl RateLimiter {
     pub(super) fn new(per_second: Option<u32>) -> Result<Self, Error> {
         if per_second.is_some_and(|rate| !(1..=RATE_MAX).contains(&rate)) {
-            return Err(Error::Config(format!("rate_limit: 1 to {RATE_MAX} handlers a second")));
+            return Err(Error::Config(format!("rate_limit must be 1 to {RATE_MAX} per second")));
         }
         Ok(Self { every: per_second.map(|rate| SECOND / rate), next: Instant::now() })
     }

@@ -1,8 +1,8 @@
-//! What becomes of messages that are not simply handled.
+//! Worker policies for undecodable messages, transaction conflicts and timeouts.
 
 use std::time::Duration;
 
-/// What a worker does with a message whose body cannot be decoded.
+/// Policy for a message whose body cannot be decoded.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, OnUndecodable};
@@ -13,17 +13,18 @@ use std::time::Duration;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnUndecodable {
-    /// Sets it aside, with the problem as the reason.
+    /// Parks (dead-letters) the message with the decoding error as the reason.
     #[default]
     Park,
-    /// Retries it, with the problem as the reason: for another worker that can decode it.
+    /// Retries the message with the decoding error as the reason, so that another worker can try to decode
+    /// it.
     Retry,
-    /// Acknowledges it: it is gone.
+    /// Acknowledges the message, which discards it.
     Discard,
 }
 
-/// What a worker does when a handler's transaction lost a race: somebody else changed what it requires. The
-/// same happens when there is no leader to ask.
+/// Policy for a transaction conflict, where another client changed something that the handler's transaction
+/// requires. Also applies when no leader is available.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Error, OnConflict};
@@ -34,8 +35,8 @@ pub enum OnUndecodable {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnConflict {
-    /// Runs the handler again after a moment, so that it reads what is there now. Counts no attempt. After 20
-    /// races lost in a row the message is put off for a second.
+    /// Reruns the handler after a short random delay so that it reads current data, without counting an
+    /// attempt. After 20 consecutive conflicts, the message is postponed for one second.
     #[default]
     RunAgain,
     /// Retries the message after the backoff, which counts an attempt.

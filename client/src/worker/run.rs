@@ -1,4 +1,4 @@
-//! A worker at work: it takes messages, runs a handler for each, and sees to it that all are settled.
+//! The worker's main loop: receives messages, spawns handlers and ensures that every message is settled.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -130,7 +130,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             Some(Ok(delivery)) => return Ok(Some(delivery)),
             Some(Err(ReceiveError::Undecodable(broken))) => self.set_aside(broken),
             Some(Err(ReceiveError::Session(error))) if error.is_no_leader() || error.is_out_of_time() => {
-                tracing::warn!(%error, "the worker is not attached; still trying");
+                tracing::warn!(%error, "worker is disconnected; retrying");
             }
             Some(Err(ReceiveError::Session(error))) => return Err(error),
             None => return Err(Error::Closed("consumer")),
@@ -201,7 +201,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     fn set_aside(&self, broken: Undecodable) {
-        tracing::warn!(position = broken.position(), problem = broken.problem(), "a body cannot be decoded");
+        tracing::warn!(position = broken.position(), problem = broken.problem(), "failed to decode message");
         let outcome = match self.rules.on_undecodable {
             OnUndecodable::Park => Outcome::park(broken.reason()),
             OnUndecodable::Retry => Outcome::retry().because(broken.reason()),
@@ -218,7 +218,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     pub(super) fn report_all(&self, failures: Vec<FailedSettle>) {
         for failed in failures {
             let (position, error) = (failed.position, failed.error);
-            tracing::warn!(position, %error, "a settle was not carried out: the message is delivered again");
+            tracing::warn!(position, %error, "settle failed; the message may be redelivered");
         }
     }
 

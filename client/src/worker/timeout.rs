@@ -1,4 +1,4 @@
-//! How long a handler may take, and what is said of one that takes long.
+//! Enforces the handler timeout and warns about slow or blocking handlers.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -25,7 +25,7 @@ pub(super) async fn within(timeout: Option<Duration>, work: impl Future<Output =
         if let Some(timeout) = timeout.filter(|timeout| *timeout <= next) {
             return Handled::Fail(format!("the handler took longer than {timeout:?}"));
         }
-        tracing::warn!("the handler has run for {next:?}; Worker::timeout would end it");
+        tracing::warn!("handler still running after {next:?}; set Worker::timeout to limit it");
         warn_after *= 2;
     }
 }
@@ -40,8 +40,8 @@ async fn watched<R>(work: impl Future<Output = R>) -> R {
         if took >= BLOCKED && !warned {
             warned = true;
             tracing::warn!(
-                "the handler kept its thread busy for {took:?}, and others waited: \
-                 give such work a thread of its own"
+                "handler blocked its thread for {took:?}, delaying other tasks: \
+                 move blocking work to a separate thread"
             );
         }
         polled
