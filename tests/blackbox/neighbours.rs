@@ -154,6 +154,7 @@ fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
     })
 }
 
+/// Stalled readers and connection floods must not exhaust the node's send buffers or accept backlog.
 #[test]
 fn who_means_no_good_keeps_nobody_from_a_steady_rate() {
     for (name, deed) in DEEDS {

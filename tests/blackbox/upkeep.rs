@@ -170,6 +170,7 @@ fn a_stopped_node_is_read_also_around_damage() {
     }
 }
 
+/// A member that awaits its snapshot knows no members yet, so it must leave status requests to other nodes.
 #[test]
 fn a_snapshot_is_sent_at_its_rate_and_its_receiver_reports_no_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);

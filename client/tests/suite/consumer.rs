@@ -115,6 +115,7 @@ async fn an_idle_consumer_leaves_a_leader_that_went_silent() {
     assert_eq!((delivery.position, next.state.lock().attaches.len()), (1, 1));
 }
 
+/// Buffered messages must wait until a returned message has been redelivered.
 #[tokio::test]
 async fn in_order_total_a_returned_message_comes_before_all_that_is_behind_it() {
     for wait in [false, true] {
@@ -145,6 +146,7 @@ async fn a_detach_without_an_answer_is_told_again() {
     assert_eq!(fake.state.lock().attaches.len(), 2);
 }
 
+/// Only a response confirms a detach; a stream that ends cleanly does not.
 #[tokio::test]
 async fn a_detach_that_is_never_answered_is_unknown() {
     let fake = leased(1).await;

@@ -60,6 +60,7 @@ async fn what_is_certain_is_not_repeated() {
     assert_eq!(fake.state.lock().calls, 1);
 }
 
+/// The first attempt may have been applied, so a rejection of the retry proves nothing.
 #[tokio::test]
 async fn a_change_whose_answer_was_lost_is_unknown_whatever_is_answered_after_it() {
     let fake = Fake::start().await;

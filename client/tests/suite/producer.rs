@@ -143,6 +143,7 @@ async fn a_holder_that_is_fenced_stops() {
     assert_eq!(fake.bodies(), ["a", "d"]);
 }
 
+/// A fenced producer must not get receipts for sequence numbers that its successor used.
 #[tokio::test]
 async fn what_another_holder_stored_is_not_taken_for_ones_own() {
     let fake = Fake::start().await;
@@ -185,6 +186,7 @@ async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason
     pending
 }
 
+/// A batch whose receipt was lost is stored even if its retry is rejected; it keeps its sequence numbers.
 #[tokio::test]
 async fn what_is_stored_gets_its_receipt_when_there_is_room_again() {
     let fake = Fake::start().await;
@@ -211,6 +213,7 @@ async fn what_is_stored_and_refused_for_good_is_unknown_and_nothing_takes_its_nu
     assert_eq!(fake.bodies(), ["a"]);
 }
 
+/// Checking whether a close succeeded can reopen the session, which must then be closed again.
 #[tokio::test]
 async fn a_close_without_an_answer_leaves_no_session_behind() {
     let fake = Fake::start().await;

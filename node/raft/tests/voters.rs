@@ -237,6 +237,7 @@ async fn while_a_majority_hangs_nothing_is_answered_and_then_all_of_it() {
     nodes[lead].serves().await; // all goes on by itself
 }
 
+/// Heartbeat responses must not wait for a slow disk, or a healthy cluster reports `NO_QUORUM`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_whose_disks_are_slow_are_a_majority_until_their_disks_stand_still() {
     let log_stall_after = Duration::from_secs(4);

@@ -131,6 +131,7 @@ fn talker(target: Arc<Target>, seed: u64, most: u64) -> JoinHandle<u64> {
     })
 }
 
+/// Malformed input must not flood the node's log output either.
 #[test]
 fn malformed_input_on_any_port_stops_nothing_and_takes_no_memory() {
     let inputs = std::env::var("QUORATE_INPUTS").map_or(INPUTS, |inputs| inputs.parse().expect("a number"));

@@ -461,6 +461,7 @@ fn a_deleted_queue_leaves_no_subscription_that_is_behind() {
     quorate_machine::check::check(&world.store).expect("the state is sound");
 }
 
+/// One subscription's large backlog must not starve the scan of another.
 #[test]
 fn subscriptions_that_are_behind_take_turns() {
     let names = ["first", "second", "third"];

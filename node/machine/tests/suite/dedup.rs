@@ -75,6 +75,7 @@ fn a_new_holder_fences_the_old_one_and_knows_where_it_was() {
     assert_eq!(send(&mut world, (old.0, 2), 1, &["a"]), published(&[(1, 1)], 1));
 }
 
+/// Otherwise two clients could share sequence numbers and get receipts for messages that were never stored.
 #[test]
 fn only_the_last_to_open_a_session_resumes_it() {
     let mut world = World::with_queue(Order::None);

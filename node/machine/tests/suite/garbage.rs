@@ -41,6 +41,7 @@ fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
     assert_eq!(positions(&world.got()), [4]);
 }
 
+/// Each sweep resumes where the last one stopped, so it does not rescan deleted rows.
 #[test]
 fn ticks_sweep_everything_in_bounded_steps() {
     let mut world = World::new();
