@@ -1,6 +1,6 @@
-# Three nodes on one machine, for trying Quorate:
+# Three nodes on one machine, for evaluation:
 #   docker compose --file helm/image/compose.yaml up --detach --wait
-# They have no certificates: only this machine and containers of the same network reach them. README.md says how.
+# TLS is off. Only this host and containers on the same network can connect; see README.md.
 name: quorate
 
 x-node: &node
@@ -9,7 +9,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A node ends within 15 s of SIGTERM, whatever its disk does.
+  # A node exits within 15 s of SIGTERM, even if its disk hangs.
   stop_grace_period: 30s
   environment:
     QUORATE_ENDPOINT: http://n1:7400,http://n2:7410,http://n3:7420

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: quorate
-description: A Raft-replicated message queue for work where order matters and a message belongs to one worker at a time
+description: A Raft-replicated message queue with ordered delivery and exclusive message leases
 type: application
 version: 0.1.0
 # That of the program: a test compares it with the workspace's version.

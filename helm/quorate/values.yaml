@@ -1,163 +1,157 @@
-# The table of these values in README.md is made from the comments that begin with `# --`.
+# The values table in README.md is generated from the comments that start with `# --`.
 
-# -- Number of nodes: 1, 3, 5, 7 or 9. With 3 nodes one may fail, with 5 two. README.md says how to change it
+# -- Number of nodes: 1, 3, 5, 7 or 9. Three tolerate one failure, five tolerate two
 replicaCount: 3
 
 bootstrap:
-  # -- The first pods form the cluster once all of them are new and see each other. After the first installation,
-  # `false` makes sure that no empty cluster forms when every volume is lost. The change restarts nothing
+  # -- Form a cluster when all initial pods are new. Set to `false` after installation, so that losing every
+  # volume cannot create an empty cluster
   enabled: true
-  # -- How many pods form it: 3, 5, or 1 for a single node. It stays as it is when `replicaCount` changes
+  # -- Number of initial pods: 1, 3 or 5. Independent of later scaling
   expect: 3
 
 image:
-  # -- Where the image is, with its registry
+  # -- Image repository, including the registry
   repository: quorate
-  # -- Tag of the image; the chart's `appVersion` if it is empty
+  # -- Image tag; defaults to the chart's `appVersion`
   tag: ""
-  # -- Digest of the image, `sha256:…`. It has priority over the tag
+  # -- Image digest (`sha256:…`); overrides the tag
   digest: ""
   # -- `Always`, `IfNotPresent` or `Never`
   pullPolicy: IfNotPresent
-# -- Secrets for a private registry, as `[{name: …}]`
+# -- Pull secrets, as `[{name: …}]`
 imagePullSecrets: []
 
-# -- Settings of the nodes: keys and values of the file that `quorate serve --config` reads, such as
-# `log-bytes-max: 2GiB`. A change restarts the nodes, one after the other
+# -- Node settings, as in the `quorate serve --config` file, such as `log-bytes-max: 2GiB`. Changes trigger a
+# rolling restart
 config: {}
 
-# -- Without certificates, everybody who reaches the pods may connect. `true` accepts that; `false` refuses to install
-# without `tls`
+# -- Allow installing without TLS, so that anyone who reaches the pods can connect
 insecure: true
 
 tls:
-  # -- Secret with `tls.crt`, `tls.key` and `ca.crt` for all nodes. It turns encryption on. README.md says which names
-  # the certificate needs
+  # -- Secret with the nodes' `tls.crt`, `tls.key` and `ca.crt`; enables TLS
   existingSecret: ""
-  # -- Issuer of cert-manager that signs the certificate instead, as `{name: …, kind: ClusterIssuer}`
+  # -- cert-manager issuer to use instead, as `{name: …, kind: ClusterIssuer}`
   issuerRef: {}
-  # -- More names of hosts in the certificate from cert-manager, for clients outside the cluster
+  # -- Extra DNS names in the cert-manager certificate, for external clients
   dnsNames: []
-  # -- How long a certificate from cert-manager is valid
+  # -- Lifetime of the cert-manager certificate
   duration: 2160h
-  # -- Secret whose `ca.crt` signs the certificates of clients. Clients without one are refused then
+  # -- Secret with the `ca.crt` for client certificates; makes them mandatory
   clientCaSecret: ""
-  # -- Secret with `tls.crt`, `tls.key` and `ca.crt` that `helm test` and the step before scaling down show; that of the
-  # nodes if it is empty
+  # -- Secret with `tls.crt`, `tls.key` and `ca.crt` for `helm test` and the scale-down hook; defaults to the
+  # nodes' Secret
   clientSecret: ""
 
 auth:
-  # -- Secret with a token, a line of at least 32 characters. It makes the first administrator: until then, nobody may do
-  # anything without it. Afterwards replace it by the token of an administrator. `helm test`, the step before scaling down
-  # and commands in the pods use it
+  # -- Secret with the bootstrap token (one line, at least 32 characters), required until the first
+  # administrator exists. Then replace it with an administrator's token
   existingSecret: ""
-  # -- Its key in the secret
+  # -- Key of the token in that Secret
   tokenKey: token
 
 persistence:
-  # -- `false` keeps the data in the pod, for trying a single node: it is lost with the pod
+  # -- Use persistent volumes. With `false` (single node only), data is lost with the pod
   enabled: true
-  # -- Size of each node's volume. README.md says how to change it
+  # -- Volume size per node. To change it, see docs/kubernetes.md
   size: 10Gi
-  # -- Class of the volumes; that of the Kubernetes cluster if it is empty. Use local or network SSDs: every message is
-  # synced
+  # -- StorageClass; empty uses the default. Use SSDs, because every publish is synced
   storageClass: ""
-  # -- `Retain` or `Delete` the volumes when the release is uninstalled
+  # -- `Retain` or `Delete` volumes on uninstall
   whenDeleted: Retain
-  # -- `Retain` or `Delete` the volumes of pods that scaling removes. `Delete` also applies to `kubectl scale
-  # --replicas=0`, and then deletes all data
+  # -- `Retain` or `Delete` volumes on scale-down. With `Delete`, `kubectl scale --replicas=0` deletes all
+  # data
   whenScaled: Retain
 
-# -- Requests and limits of a node. Limit the memory at 1 GiB or more
+# -- Requests and limits per node. A memory limit should be at least 1 GiB
 resources:
   requests:
     cpu: 250m
     memory: 512Mi
 
 service:
-  # -- Type of the service for clients. To reach the nodes from outside, use `external`
+  # -- Client Service type. For external access, use `external`
   type: ClusterIP
-  # -- Its annotations
+  # -- Client Service annotations
   annotations: {}
 
 external:
-  # -- `LoadBalancer` or `NodePort`: a service for each pod, so that clients outside reach the leader
+  # -- `LoadBalancer` or `NodePort`: creates one Service per pod for external clients
   type: ""
-  # -- The host that clients outside use for a pod, such as `$(POD_NAME).queues.example.com`. `$(POD_NAME)`,
-  # `$(POD_INDEX)` and `$(HOST_IP)` are replaced. `NodePort` has `$(HOST_IP)` as its default
+  # -- External host name of each pod. `$(POD_NAME)`, `$(POD_INDEX)` and `$(HOST_IP)` are expanded. Defaults
+  # to `$(HOST_IP)` for `NodePort`
   host: ""
-  # -- Port of pod 0 for `NodePort`, a multiple of 10; pod 1 has the next one
+  # -- Node port of pod 0, a multiple of 10; pod N adds N
   nodePortBase: 30400
-  # -- Annotations of each service; `$(POD_NAME)` is replaced
+  # -- Annotations of each external Service; `$(POD_NAME)` is expanded
   annotations: {}
 
-# -- Address on which the nodes listen; `[::]` where pods have IPv6 addresses only
+# -- Listen address; use `[::]` for IPv6-only pods
 listen: 0.0.0.0
-# -- Domain of the Kubernetes cluster, for the names of the pods
+# -- Kubernetes cluster DNS domain
 clusterDomain: cluster.local
 
 podDisruptionBudget:
-  # -- Lets Kubernetes evict one node at a time. There is none for a single node
+  # -- Limit evictions to one pod at a time; ignored for a single node
   enabled: true
 
 updateStrategy:
-  # -- Only pods from this number on are updated, for trying a new version on the last one
+  # -- Update only pods with this ordinal or higher
   partition: 0
-# -- Seconds that a node must be ready before the next one is updated
+# -- Time a pod must be ready before the next is updated
 minReadySeconds: 10
-# -- Seconds until a stopping node is killed; it needs 25 at most
+# -- Shutdown timeout; a node needs at most 25 seconds
 terminationGracePeriodSeconds: 60
 
 scaleDown:
-  # -- The step that removes members before an upgrade with fewer replicas: `auto`, `always` (in every upgrade) or `never`
+  # -- Hook that removes members before scaling down: `auto`, `always` (every upgrade) or `never`
   hook: auto
 
-# -- How nodes are spread over hosts and zones: `soft` prefers different ones, `hard` leaves a pod pending rather than
-# put two on a host, `none` leaves it to the scheduler
+# -- Spreading across hosts and zones: `soft` (preferred), `hard` (one pod per host required) or `none`
 spread: soft
-# -- Constraints instead of those of `spread`
+# -- Overrides the constraints from `spread`
 topologySpreadConstraints: []
-# -- Labels of the hosts that may run nodes
+# -- Pod node selector
 nodeSelector: {}
-# -- Taints that the pods tolerate
+# -- Pod tolerations
 tolerations: []
-# -- Affinity of the pods
+# -- Pod affinity
 affinity: {}
-# -- Priority class of the pods
+# -- Pod priority class
 priorityClassName: ""
 
 networkPolicy:
-  # -- Keeps other pods from the port of the nodes (7401)
+  # -- Block other pods from the peer port (7401)
   enabled: false
-  # -- Sources that may reach the port for clients (7400), as `from` of a NetworkPolicy; all if it is empty
+  # -- NetworkPolicy `from` rules for the client port (7400); empty allows all
   clients: []
-  # -- Sources that may reach the port for health and metrics (7402); all if it is empty
+  # -- The same for the health and metrics port (7402)
   metrics: []
 
 metrics:
-  # -- A PodMonitor for the Prometheus operator
+  # -- Create a PodMonitor
   podMonitor: false
-  # -- How often it asks
+  # -- Scrape interval
   interval: 30s
-  # -- Secret whose `token` it shows. Once the cluster has users, it sees no queues without one. README.md says how to
-  # make it
+  # -- Secret with the scrape `token`; required for queue metrics once users exist
   tokenSecret: ""
-  # -- A PrometheusRule with the alerts of the chart
+  # -- Create a PrometheusRule with the alerts
   rules: false
-  # -- A ConfigMap with each dashboard of the chart, for Grafana's sidecar
+  # -- Create dashboard ConfigMaps for the Grafana sidecar
   dashboards: false
-  # -- More labels for these objects, such as `release: prometheus`
+  # -- Extra labels for these objects, such as `release: prometheus`
   labels: {}
 
 serviceAccount:
-  # -- Creates an account for the pods. They do not use the API of Kubernetes
+  # -- Create a ServiceAccount. The pods do not use the Kubernetes API
   create: true
-  # -- Its name; that of the release if it is empty
+  # -- ServiceAccount name; derived from the release name if empty
   name: ""
-  # -- Its annotations
+  # -- ServiceAccount annotations
   annotations: {}
 
-# -- Security of the pods. OpenShift chooses the numbers itself: set `runAsUser`, `runAsGroup` and `fsGroup` to `null`
+# -- Pod security context. On OpenShift, set `runAsUser`, `runAsGroup` and `fsGroup` to `null`
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -166,28 +160,28 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
-# -- Security of the containers
+# -- Container security context
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
 
-# -- Name of the objects and of the pods; made of the release's if it is empty. Not to be changed later
+# -- Base name of objects and pods; derived from the release name if empty. Never change it after installation
 fullnameOverride: ""
-# -- More labels of all objects but the pods
+# -- Extra labels for all objects except pods
 commonLabels: {}
-# -- More labels of the pods
+# -- Extra pod labels
 podLabels: {}
-# -- Annotations of the pods
+# -- Pod annotations
 podAnnotations: {}
-# -- More environment variables of the nodes
+# -- Extra environment variables
 extraEnv: []
-# -- More volumes of the pods
+# -- Extra volumes
 extraVolumes: []
-# -- Where the nodes have them
+# -- Extra volume mounts
 extraVolumeMounts: []
-# -- Merged over the pod template, for whatever has no value here. Lists are replaced
+# -- Merged over the pod template; lists are replaced
 podTemplateOverrides: {}
-# -- More objects of the release, as maps or texts; they may contain templates
+# -- Extra objects, as maps or strings; may contain templates
 extraManifests: []

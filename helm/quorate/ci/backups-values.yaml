@@ -1,4 +1,4 @@
-# A backup to S3 every six hours, and those of a week are kept. The secret `s3` has the key.
+# Backs up to S3 every six hours and keeps one week. The Secret `s3` holds the credentials.
 insecure: true
 config:
   backup-to: s3://backups/quorate

@@ -1,4 +1,4 @@
-# cert-manager makes the certificates and replaces them. Clients outside use a load balancer for each pod.
+# cert-manager issues and renews the certificates. External clients use one load balancer per pod.
 insecure: false
 tls:
   issuerRef:

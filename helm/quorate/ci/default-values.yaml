@@ -1,2 +1,2 @@
-# What `helm install` does without any values: for trying it.
+# The defaults of `helm install`, for evaluation only.
 {}

@@ -1,4 +1,4 @@
-# Prometheus may ask the nodes, and two applications may use them. Everybody else is kept out.
+# Prometheus monitoring, with a network policy that admits only Prometheus and two applications.
 networkPolicy:
   enabled: true
   clients:

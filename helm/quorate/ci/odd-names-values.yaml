@@ -1,4 +1,4 @@
-# Texts that YAML takes for something else, and every list that there is.
+# Strings that YAML could parse as other types, and every list value.
 fullnameOverride: "on"
 image:
   repository: registry.example:5000/mirror/quorate

@@ -1,4 +1,4 @@
-# OpenShift gives each project its own numbers of users, and refuses others.
+# OpenShift assigns user ids per project and rejects others.
 podSecurityContext:
   runAsUser: null
   runAsGroup: null

@@ -1,4 +1,4 @@
-# Five nodes on five hosts, in three zones if there are so many. Encrypted; who has no token may do nothing.
+# Five nodes on five hosts, across three zones if available, with TLS and token authentication.
 replicaCount: 5
 insecure: false
 tls:

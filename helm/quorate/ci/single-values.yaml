@@ -1,4 +1,4 @@
-# A node for development, whose data ends with its pod.
+# A single development node. Its data is lost with the pod.
 replicaCount: 1
 bootstrap:
   expect: 1

@@ -1,4 +1,4 @@
-# Certificates from secrets. Clients need one as well, which another authority signs.
+# Certificates from Secrets. Clients need a certificate signed by a separate CA.
 insecure: false
 tls:
   existingSecret: quorate-nodes

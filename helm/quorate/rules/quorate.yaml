@@ -1,14 +1,14 @@
-# Alerts for Prometheus 2.42 or later. It reads this file as it is, and so does the chart.
+# Alert rules for Prometheus 2.42 or later. Load this file directly, or install it with the chart.
 #
-# `job` is the cluster. `namespace` is that of Kubernetes, which routes of alerts may need; elsewhere there is none.
+# `job` identifies the cluster. `namespace` is the Kubernetes namespace, if any, kept for alert routing.
 #
-# The leader alone reports members and queues, so their series move when another node leads: expressions look at all nodes,
-# and `keep_firing_for` bridges the time until the new leader is asked.
+# Only the leader exports member and queue metrics, so these series move on failover. Expressions aggregate over all nodes,
+# and `keep_firing_for` covers the gap until the new leader is scraped.
 groups:
   - name: quorate-cluster
     rules:
       - alert: QuorateNoLeader
-        # Also when no node answers Prometheus any longer: what was there in the last hours counts as 0.
+        # Also fires when all scrapes fail: series seen in the last 6 hours count as 0.
         expr: |
           max by (job, namespace, shard) (
             quorate_leader * on (job, namespace, instance) group_left () quorate_ready{check="in_touch"}
@@ -18,8 +18,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has no leader: nothing can be published or acknowledged"
-          description: "For a minute, no node of {{ $labels.job }} has reported that it leads a majority."
+          summary: "{{ $labels.job }} has no leader"
+          description: "No node of {{ $labels.job }} has reported leading a majority for 1 minute. Nothing can be published or acknowledged."
           runbook_url: docs/operations/runbooks/QuorateNoLeader.md
       - alert: QuorateQuorumCritical
         expr: |
@@ -31,8 +31,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} stops when one more node fails"
-          description: "Only {{ $value }} voters of {{ $labels.job }} answer the leader, which is the smallest majority."
+          summary: "{{ $labels.job }} loses its quorum if one more node fails"
+          description: "Only {{ $value }} voters of {{ $labels.job }} are reachable, the minimum for a quorum."
           runbook_url: docs/operations/runbooks/QuorateQuorumCritical.md
       - alert: QuorateMemberSilent
         expr: max by (job, namespace, member) (quorate_member_answers) == 0
@@ -41,8 +41,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.job }} does not answer"
-          description: "For 5 minutes, the leader of {{ $labels.job }} has had no answer from {{ $labels.member }}."
+          summary: "{{ $labels.member }} of {{ $labels.job }} is unreachable"
+          description: "The leader of {{ $labels.job }} has had no response from {{ $labels.member }} for 5 minutes."
           runbook_url: docs/operations/runbooks/QuorateMemberSilent.md
       - alert: QuorateMemberLags
         expr: |
@@ -53,8 +53,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.job }} lags"
-          description: "{{ $labels.member }} answers, but lacks {{ $value }} entries of the leader's log."
+          summary: "{{ $labels.member }} of {{ $labels.job }} has high replication lag"
+          description: "{{ $labels.member }} is reachable but {{ $value }} log entries behind the leader."
           runbook_url: docs/operations/runbooks/QuorateMemberLags.md
       - alert: QuorateNodeNotReady
         expr: min without (check) (quorate_ready) == 0
@@ -63,18 +63,18 @@ groups:
           severity: warning
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is not ready"
-          description: "A check of /readyz on {{ or $labels.pod $labels.instance }} has failed for 10 minutes."
+          description: "/readyz on {{ or $labels.pod $labels.instance }} has been failing for 10 minutes."
           runbook_url: docs/operations/runbooks/QuorateNodeNotReady.md
       - alert: QuorateLeadershipUnstable
-        # The term grows with every election, also with one that was asked for.
+        # The term increases with every election, including requested leadership transfers.
         expr: |
           max by (job, namespace, shard) (quorate_raft_term)
             - max by (job, namespace, shard) (quorate_raft_term offset 30m) > 5
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} changes its leader too often"
-          description: "The term of {{ $labels.job }} has grown by {{ $value }} within 30 minutes."
+          summary: "{{ $labels.job }} has frequent leader elections"
+          description: "The Raft term of {{ $labels.job }} increased by {{ $value }} in 30 minutes."
           runbook_url: docs/operations/runbooks/QuorateLeadershipUnstable.md
       - alert: QuorateClusterChanged
         expr: |
@@ -84,8 +84,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} is another cluster than before"
-          description: "Within an hour, nodes of {{ $labels.job }} have reported {{ $value }} ids of clusters. The messages of the earlier one are missing."
+          summary: "The cluster id of {{ $labels.job }} changed"
+          description: "Nodes of {{ $labels.job }} reported {{ $value }} cluster ids within an hour. Messages from the previous cluster are missing."
           runbook_url: docs/operations/runbooks/QuorateClusterChanged.md
       - alert: QuorateVersionsDiffer
         expr: count by (job, namespace) (count by (job, namespace, version) (quorate_build_info)) > 1
@@ -93,25 +93,25 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} runs several versions"
-          description: "For 2 hours, the nodes of {{ $labels.job }} have run {{ $value }} versions of the program."
+          summary: "{{ $labels.job }} is running mixed versions"
+          description: "Nodes of {{ $labels.job }} have been running {{ $value }} different versions for 2 hours."
           runbook_url: docs/operations/runbooks/QuorateVersionsDiffer.md
       - alert: QuorateClocksDiffer
-        # Each clock is compared with the leader's: if that one is wrong, all others seem to be.
+        # Offsets are relative to the leader: if its clock is wrong, all others appear skewed.
         expr: max by (job, namespace, member) (abs(quorate_member_clock_ahead_seconds)) > 1
         for: 5m
         keep_firing_for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "The clocks of {{ $labels.job }} differ"
-          description: "For 5 minutes, the clocks of {{ $labels.member }} and of the leader of {{ $labels.job }} have differed by more than a second, now by {{ $value | humanizeDuration }}."
+          summary: "Clock skew in {{ $labels.job }}"
+          description: "The clock of {{ $labels.member }} has differed from that of the leader of {{ $labels.job }} by more than 1 second for 5 minutes (currently {{ $value | humanizeDuration }})."
           runbook_url: docs/operations/runbooks/QuorateClocksDiffer.md
 
   - name: quorate-disks
     rules:
       - alert: QuorateNewBytesRefused
-        # The leader also refuses by itself, when it has used up its own --map-bytes-max.
+        # The leader also rejects publishes when it reaches its own --map-bytes-max.
         expr: |
           max by (job, namespace) (quorate_refusing_new_bytes) == 1
           or sum by (job, namespace) (rate(quorate_refused_batches_total{reason="NO_SPACE"}[5m])) > 0
@@ -120,8 +120,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} refuses to publish: the disks are full"
-          description: "Fewer than a majority of the voters of {{ $labels.job }} have room, or its leader has none."
+          summary: "{{ $labels.job }} is rejecting publishes: out of disk space"
+          description: "The leader of {{ $labels.job }} is out of disk space, or too few voters have space to form a majority."
           runbook_url: docs/operations/runbooks/QuorateNewBytesRefused.md
       - alert: QuorateDiskShort
         expr: quorate_room_bytes < quorate_reserve_bytes
@@ -129,8 +129,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is full"
-          description: "{{ or $labels.pod $labels.instance }} can store {{ $value | humanize1024 }}B, less than its reserve."
+          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is out of disk space"
+          description: "{{ or $labels.pod $labels.instance }} has {{ $value | humanize1024 }}B available, less than its reserve."
           runbook_url: docs/operations/runbooks/QuorateDiskShort.md
       - alert: QuorateDiskLow
         expr: quorate_room_bytes < 2 * quorate_reserve_bytes and quorate_room_bytes >= quorate_reserve_bytes
@@ -138,11 +138,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is almost full"
-          description: "{{ or $labels.pod $labels.instance }} can store {{ $value | humanize1024 }}B, less than twice its reserve."
+          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is low on disk space"
+          description: "{{ or $labels.pod $labels.instance }} has {{ $value | humanize1024 }}B available, less than twice its reserve."
           runbook_url: docs/operations/runbooks/QuorateDiskLow.md
       - alert: QuorateDiskFills
-        # Over two windows: the log grows and is purged, which is no trend.
+        # Two windows, so that the log's cycle of growth and purging is not taken for a trend.
         expr: |
           predict_linear(quorate_room_bytes[6h], 24 * 3600) < quorate_reserve_bytes
           and predict_linear(quorate_room_bytes[1h], 24 * 3600) < quorate_reserve_bytes
@@ -151,8 +151,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} will be full within a day"
-          description: "At the rate of the last hours, {{ or $labels.pod $labels.instance }} reaches its reserve within 24 hours."
+          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} will run out of disk space within a day"
+          description: "At the recent rate of growth, {{ or $labels.pod $labels.instance }} will reach its disk reserve within 24 hours."
           runbook_url: docs/operations/runbooks/QuorateDiskFills.md
       - alert: QuorateLogStalled
         expr: quorate_log_stalled_seconds >= 5
@@ -160,18 +160,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ or $labels.pod $labels.instance }} of {{ $labels.job }} hangs"
-          description: "Nothing has reached the log of {{ or $labels.pod $labels.instance }} for {{ $value | humanizeDuration }}."
+          summary: "Disk writes are stalled on {{ or $labels.pod $labels.instance }} of {{ $labels.job }}"
+          description: "Log writes on {{ or $labels.pod $labels.instance }} have made no progress for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateLogStalled.md
       - alert: QuorateDiskSlow
-        # Without syncs there is no quantile, and no alert. One slow sync of an idle node is out of the window in time.
+        # Without syncs there is no quantile, and no alert. A single slow sync leaves the window before the alert fires.
         expr: histogram_quantile(0.99, rate(quorate_log_sync_seconds_bucket[5m])) > 0.5
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "The disk of {{ or $labels.pod $labels.instance }} of {{ $labels.job }} is slow"
-          description: "One sync in a hundred of the log of {{ or $labels.pod $labels.instance }} takes {{ $value | humanizeDuration }} or longer."
+          description: "The p99 log sync latency on {{ or $labels.pod $labels.instance }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateDiskSlow.md
 
   - name: quorate-access
@@ -182,7 +182,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ or $labels.pod $labels.instance }} of {{ $labels.job }} expires"
+          summary: "The TLS certificate of {{ or $labels.pod $labels.instance }} of {{ $labels.job }} is expiring"
           description: "The certificate of {{ or $labels.pod $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}."
           runbook_url: docs/operations/runbooks/QuorateCertificateExpires.md
       - alert: QuorateLoginsFail
@@ -190,8 +190,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Many logins to {{ $labels.job }} fail"
-          description: "Within 10 minutes, {{ $value | printf \"%.0f\" }} tokens and passwords were shown to {{ $labels.job }} that do not hold."
+          summary: "Repeated authentication failures on {{ $labels.job }}"
+          description: "{{ $labels.job }} rejected {{ $value | printf \"%.0f\" }} invalid tokens or passwords in 10 minutes."
           runbook_url: docs/operations/runbooks/QuorateLoginsFail.md
 
   - name: quorate-queues
@@ -203,10 +203,10 @@ groups:
           severity: warning
         annotations:
           summary: "Publishing to {{ $labels.job }} is slow"
-          description: "One receipt in a hundred of {{ $labels.job }} takes {{ $value | humanizeDuration }} or longer."
+          description: "The p99 publish latency of {{ $labels.job }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateSlowPublishes.md
       - alert: QuorateParkedGrow
-        # A subscription that was not there half an hour ago had none.
+        # A subscription that did not exist 30 minutes ago counts as 0.
         expr: |
           max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_parked) - (
             max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_parked offset 30m)
@@ -217,11 +217,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Messages of the queue {{ $labels.queue }} fail for good"
-          description: "Within 30 minutes, {{ $value }} messages were parked in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }}."
+          summary: "Messages are being parked in queue {{ $labels.queue }}"
+          description: "{{ $value }} messages were parked in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} in the last 30 minutes."
           runbook_url: docs/operations/runbooks/QuorateParkedGrow.md
       - alert: QuorateQueueNotConsumed
-        # Programs that receive over HTTP are not attached, but hold messages.
+        # Leased messages count as consumption, even if no consumer is connected.
         expr: |
           max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_ready) > 0
           and max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_consumers + quorate_queue_leased) == 0
@@ -230,11 +230,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nobody consumes the queue {{ $labels.queue }}"
-          description: "{{ $value }} messages are ready in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }}, which has had no consumer for 15 minutes."
+          summary: "Queue {{ $labels.queue }} has no consumers"
+          description: "{{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} has {{ $value }} ready messages and has had no consumer for 15 minutes."
           runbook_url: docs/operations/runbooks/QuorateQueueNotConsumed.md
       - alert: QuorateQueueBehind
-        # The oldest message may be one that is parked or delayed. Then its age says nothing about the consumers.
+        # The oldest message may be one that is parked or delayed. Its age then says nothing about consumer lag.
         expr: |
           max by (job, namespace, queue_namespace, queue, subscription) (
             quorate_queue_oldest_age_seconds
@@ -246,6 +246,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The consumers of the queue {{ $labels.queue }} do not keep up"
+          summary: "Consumers of queue {{ $labels.queue }} are falling behind"
           description: "The oldest message in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} has waited for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateQueueBehind.md

@@ -34,7 +34,7 @@ spec:
 {{- end }}
 {{- if .Values.metrics.rules }}
 {{- range $path, $_ := .Files.Glob "rules/*.yaml" }}
-{{- $groups := ($.Files.Get $path | fromYaml).groups | required (printf "%s has no groups of rules" $path) }}
+{{- $groups := ($.Files.Get $path | fromYaml).groups | required (printf "%s has no groups of alert rules" $path) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

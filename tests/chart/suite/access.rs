@@ -170,5 +170,5 @@ fn the_notes_warn_of_what_is_not_secured() {
     assert!(!closed.contains("WARNING"), "{closed}");
     assert!(notes(example("tls-secret")).contains("until you create an administrator"));
     assert!(notes(example("single")).contains("lost with it"));
-    assert!(notes(Release::new("rel").set(&["bootstrap.enabled=false"])).contains("form none"));
+    assert!(notes(Release::new("rel").set(&["bootstrap.enabled=false"])).contains("will not form one"));
 }

@@ -45,7 +45,7 @@ fn documented(text: &str) -> Vec<(String, String, String)> {
 }
 
 fn table(text: &str) -> String {
-    let mut table = "\n| value | default | |\n|---|---|---|\n".to_owned();
+    let mut table = "\n| value | default | description |\n|---|---|---|\n".to_owned();
     for (path, default, comment) in documented(text) {
         writeln!(table, "| `{path}` | `{default}` | {} |", comment.replace('|', "\\|")).expect("a text");
     }
