@@ -1,19 +1,13 @@
 //! `quorate context add|use|list|remove` and `quorate login`: named sets of connection settings.
-//!
-//! Contexts are stored in `contexts.toml` in `$XDG_CONFIG_HOME/quorate` or `~/.config/quorate`, readable only
-//! by the file's owner.
 
-use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Failure;
+use super::context_file::{Context, Contexts, directory, path_text, unknown};
 use super::options::Options;
 use super::output::{Format, print_json, print_line, print_table};
 use super::secret::To;
@@ -77,76 +71,6 @@ pub(super) struct Login {
     ttl: Duration,
     #[command(flatten)]
     options: Options,
-}
-
-/// What a context says; the names are those of the options.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
-pub(super) struct Context {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) endpoint: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ca_cert: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) client_cert: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) client_key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) token_file: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) namespace: Option<String>,
-}
-
-/// The file.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Contexts {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    current: Option<String>,
-    context: BTreeMap<String, Context>,
-}
-
-impl Context {
-    /// The context of this name, or else the one in use; what nobody has said is empty.
-    pub(super) fn find(name: Option<&str>) -> Result<Self, Failure> {
-        let mut all = Contexts::read()?;
-        let Some(wanted) = name.map(str::to_owned).or(all.current) else { return Ok(Self::default()) };
-        all.context.remove(&wanted).ok_or_else(|| unknown(&wanted))
-    }
-}
-
-impl Contexts {
-    fn read() -> Result<Self, Failure> {
-        let Some(path) = directory().map(|dir| dir.join("contexts.toml")).filter(|path| path.exists()) else {
-            return Ok(Self::default());
-        };
-        let text = quorate_tls::secret(&path).map_err(|e| Failure::usage(e.to_string(), "fix the file"))?;
-        toml::from_str(&text).map_err(|e| Failure::usage(format!("{}: {e}", path.display()), "fix the file"))
-    }
-
-    fn write(&self) -> Result<(), Failure> {
-        let dir = directory()
-            .ok_or_else(|| Failure::usage("HOME is not set", "set the HOME environment variable"))?;
-        let text = toml::to_string(self).map_err(|e| Failure::new(e.to_string(), ""))?;
-        let (new, path) = (dir.join("contexts.toml.new"), dir.join("contexts.toml"));
-        let written = fs::create_dir_all(&dir).and_then(|()| {
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
-            file?.write_all(text.as_bytes())?;
-            fs::rename(&new, &path)
-        });
-        written.map_err(|e| {
-            Failure::new(format!("failed to write {}: {e}", path.display()), "check the directory")
-        })
-    }
-}
-
-fn directory() -> Option<PathBuf> {
-    let of = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config"))).map(|dir| dir.join("quorate"))
-}
-
-fn unknown(name: &str) -> Failure {
-    Failure::usage(format!("there is no context {name:?}"), "see `quorate context list`")
 }
 
 pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
@@ -226,9 +150,4 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
         let _ = fs::remove_file(old); // it ends by itself
     }
     all.write()
-}
-
-/// A path as it is written down.
-pub(super) fn path_text(path: &Path) -> String {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }

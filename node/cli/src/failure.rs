@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use quorate_client::{Details, Error};
 use serde_json::{Value, json};
 
-use super::output::{Format, errors_are_coloured, json_line, masked};
+use super::output::{Format, json_line};
+use super::terminal::{errors_are_coloured, masked};
 
 /// A failed command.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::io::Write as _;
 use serde_json::Value;
 
 use super::Failure;
-use super::output::{Format, columns, json_line, masked, unwritable};
+use super::output::{Format, json_line, unwritable};
 use super::table::Table;
+use super::terminal::{columns, masked};
 
 /// So many bytes are gathered before they are written, where nobody waits for the whole.
 const PORTION_BYTES: usize = 64 * 1024;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
-use super::user::done;
+use super::output::print_done;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -75,7 +75,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     } else {
         "had the permissions revoked"
     };
-    done(&args.user, what, args.options.output)
+    print_done(&args.user, what, args.options.output)
 }
 
 /// `publish,consume queue order* in shop`.

@@ -5,7 +5,7 @@ use clap::builder::styling::{AnsiColor, Styles};
 use clap::{ColorChoice, Command, CommandFactory as _};
 
 use super::Cli;
-use super::output::is_plain;
+use super::terminal::is_plain;
 
 /// What the examples of a help text begin with.
 pub(super) const EXAMPLES: &str = "Examples:\n";

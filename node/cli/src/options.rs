@@ -7,7 +7,7 @@ use clap::{ArgMatches, FromArgMatches as _};
 use quorate_client::{Client, Error, Tls};
 
 use super::Failure;
-use super::context::{Context, path_text};
+use super::context_file::{Context, path_text};
 use super::output::Format;
 use super::secret;
 use super::units::duration;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Attribute, Color, ContentArrangement, presets};
 
-use super::output::{coloured, masked};
+use super::terminal::{coloured, masked};
 
 /// `--wide` was given: one command line is one process.
 static WIDE: AtomicBool = AtomicBool::new(false);

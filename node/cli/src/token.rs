@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::Failure;
 use super::options::Options;
+use super::output::print_done;
 use super::secret::To;
 use super::units::lifetime;
-use super::user::done;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -66,7 +66,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Revoke(args) => {
             args.options.client()?.users().revoke_token(&args.user, &args.name).await?;
-            done(&args.user, &format!("no longer has the token {}", args.name), args.options.output)
+            print_done(&args.user, &format!("no longer has the token {}", args.name), args.options.output)
         }
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::grant;
 use super::options::Options;
-use super::output::{Format, print_json, print_line, print_table};
+use super::output::{Format, print_done, print_json, print_line, print_table};
 use super::secret::{self, To};
 use super::table::table;
 use super::units::rfc3339;
@@ -107,11 +107,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let users = args.options.client()?.users();
             users.set_password(&args.name, password.as_deref()).await?;
             let what = if password.is_some() { "has a new password" } else { "has no password" };
-            done(&args.name, what, args.options.output)
+            print_done(&args.name, what, args.options.output)
         }
         Cmd::Delete(args) => {
             args.options.client()?.users().delete(&args.name).await?;
-            done(&args.name, "was deleted", args.options.output)
+            print_done(&args.name, "was deleted", args.options.output)
         }
     }
 }
@@ -122,7 +122,7 @@ async fn create(args: Create) -> Result<(), Failure> {
     let (users, format) = (args.options.client()?.users(), args.options.output);
     let Some(name) = args.token else {
         users.create(&args.name, NewUser { password, token: None, grants }).await?;
-        return done(&args.name, "was created", format);
+        return print_done(&args.name, "was created", format);
     };
     let token = users.new_token(&args.name);
     let user = NewUser { password, token: Some((name, token.clone())), grants };
@@ -163,12 +163,4 @@ pub(super) fn to_json(user: &User) -> Value {
         "tokens": user.tokens.iter().map(token).collect::<Vec<_>>(),
         "grants": user.grants.iter().map(grant::to_json).collect::<Vec<_>>(),
     })
-}
-
-/// Says what became of a user.
-pub(super) fn done(name: &str, what: &str, format: Format) -> Result<(), Failure> {
-    match format {
-        Format::Json => print_json(&json!({ "name": name })),
-        Format::Table => print_line(&format!("{name} {what}")),
-    }
 }

@@ -11,8 +11,9 @@ use super::Failure;
 use super::clock::now_ms;
 use super::frame::Frame;
 use super::options::Options;
-use super::output::{Format, coloured, unwritable};
+use super::output::{Format, unwritable};
 use super::stop::Stop;
+use super::terminal::coloured;
 use super::units::{duration, rfc3339};
 
 /// A look takes no longer than this or the interval: long enough for a new leader, and who watches wants to

@@ -17,8 +17,9 @@ use tokio::time::Instant;
 
 use super::Failure;
 use super::options::Options;
-use super::output::{is_plain, warn};
+use super::output::warn;
 use super::stop::Stop;
+use super::terminal::is_plain;
 use super::units::{duration, lifetime, time};
 use input::{Form, Input, Line};
 use report::Report;

@@ -71,7 +71,7 @@ pub(super) fn to_stderr(log: Log) -> Levels {
     let lines = fmt::layer().with_writer(std::io::stderr);
     let lines = match log.is_json {
         true => lines.json().flatten_event(true).boxed(),
-        false => lines.with_ansi(crate::output::errors_are_coloured()).boxed(),
+        false => lines.with_ansi(crate::terminal::errors_are_coloured()).boxed(),
     };
     // At lower levels libraries log what they send, and so credentials.
     let recent = fmt::layer().with_ansi(false).with_writer((|| Lines).with_max_level(tracing::Level::INFO));
