@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_client::{Client, Error};
 use serde_json::Value;
 
-use crate::architecture::root;
+use crate::harness::root;
 use crate::harness::{Cluster, S3, runtime, s, until};
 
 fn number(value: &Value) -> u64 {
@@ -171,6 +171,7 @@ fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
 }
 
 #[test]
+#[ignore = "full tier: needs an S3 server"]
 fn leaders_back_up_to_s3_and_a_new_cluster_begins_with_that() {
     let flags = ["--backup-to", "s3://backups/daily", "--backup-every", "3s", "--backup-keep", "2"];
     let (mut cluster, s3) = (Cluster::prepare(3, &flags), S3::start());

@@ -47,9 +47,9 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
 }
 
 #[test]
+#[ignore = "full tier: chaos, needs root"]
 fn processes_die_pause_and_move_and_disks_run_full() {
-    let [Some(a), Some(b), Some(c)] = [192; 3].map(SmallVolume::mount) else { return };
-    let (volumes, mut cluster) = ([a, b, c], Cluster::prepare(3, &FLAGS));
+    let (volumes, mut cluster) = ([192; 3].map(SmallVolume::mount), Cluster::prepare(3, &FLAGS));
     (0..3).for_each(|node| cluster.node(node).data_dir = volumes[node].path().join("data"));
     cluster.start_all();
     // Each node moves between two hosts. Clients know both, as they would know a name.
@@ -92,6 +92,7 @@ fn processes_die_pause_and_move_and_disks_run_full() {
 }
 
 #[test]
+#[ignore = "full tier: chaos, needs root"]
 fn links_are_cut_flap_lose_and_delay() {
     Network::around(|network| {
         let mut cluster = Cluster::prepare(3, &[]);

@@ -15,6 +15,7 @@ const MIB: u64 = 1 << 20;
 /// Some hundred thousand messages are published and acknowledged; the log uses its segments again, and
 /// the state its pages.
 #[test]
+#[ignore = "full tier: slow"]
 fn files_stop_growing_under_churn() {
     let cluster = Cluster::start(1, &["--log-bytes-max", "8MiB"]);
     let dir = &cluster.nodes()[0].data_dir;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Command, Dev, Running, Turn, s, until};
+use crate::harness::{Cluster, Command, Dev, Running, s, until};
 
 /// The keys of an object, which are part of the interface.
 #[track_caller]
@@ -197,7 +197,6 @@ fn receive_prints_acknowledges_and_ends_as_asked() {
     late.fails(3, &["0 of 1", "--wait"]);
     let empty = cluster.quorate(&["receive", "q", "--wait", "300ms"]).ok();
     assert_eq!(empty.stdout, "", "without --count an empty queue is no failure");
-    assert!(empty.took < s(5), "it waited for 300 ms and took {:?}", empty.took);
 }
 
 /// Like `tail -f`: goes on until it is asked to stop, and what it has printed is done.
@@ -397,7 +396,6 @@ fn two_of_dev_at_once_choose_their_own_ports() {
         });
         said.lines().next().and_then(|line| line.strip_prefix("ready ")).expect("the endpoints").to_owned()
     };
-    let _turn = Turn::shared();
     let both = [start("a"), start("b")];
     let endpoints = [ready(&both[0]), ready(&both[1])];
     for (endpoints, queue) in endpoints.iter().zip(["first", "second"]) {

@@ -58,8 +58,9 @@ fn fail(cluster: &Cluster, reason: &str) -> String {
 /// P11: a small disk is never written full by clients: they are refused with the figures, what makes room
 /// goes on, and then they are not refused any more.
 #[test]
+#[ignore = "full tier: needs root"]
 fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
-    let Some(volume) = SmallVolume::mount(96) else { return };
+    let volume = SmallVolume::mount(96);
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
     cluster.node(0).start();
@@ -95,8 +96,9 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
 /// P11, P14: somebody else fills the disk to the last byte. Nobody ends, nothing is lost, SIGTERM works, and
 /// all goes on when there is room.
 #[test]
+#[ignore = "full tier: needs root"]
 fn a_disk_that_others_have_filled_is_waited_for() {
-    let Some(volume) = SmallVolume::mount(160) else { return };
+    let volume = SmallVolume::mount(160);
     let mut cluster = Cluster::prepare(3, &["--disk-reserve", "8MiB"]);
     for index in 0..3 {
         let name = cluster.nodes()[index].name.clone();
@@ -123,8 +125,9 @@ fn a_disk_that_others_have_filled_is_waited_for() {
 }
 
 #[test]
+#[ignore = "full tier: needs root"]
 fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
-    let (Some(volume), Some(library)) = (SmallVolume::mount(96), Stall::build()) else { return };
+    let (volume, library) = (SmallVolume::mount(96), Stall::build());
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
     cluster.node(0).set_env([library.env("n1"), vec![("NO_DIRECT".into(), "1".into())]].concat());
@@ -142,7 +145,7 @@ fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
 /// P12: what a disk does not take stays with whoever sends it.
 #[test]
 fn a_disk_that_hangs_under_load_costs_bounded_memory() {
-    let Some(stall) = Stall::build() else { return };
+    let stall = Stall::build();
     let mut cluster = Cluster::prepare(3, &[]);
     for index in 0..3 {
         let env = stall.env(&cluster.nodes()[index].name.clone());
@@ -182,7 +185,7 @@ fn a_disk_that_hangs_under_load_costs_bounded_memory() {
 /// P14: SIGTERM ends a node in bounded time, whatever its disk does.
 #[test]
 fn a_node_on_a_disk_that_hangs_ends_when_it_is_asked_to() {
-    let Some(stall) = Stall::build() else { return };
+    let stall = Stall::build();
     let mut cluster = Cluster::prepare(1, &[]);
     let env = stall.env("n1");
     cluster.node(0).set_env(env);

@@ -7,9 +7,9 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::architecture::root;
 use crate::harness::pages::{bin, blocks, fenced};
-use crate::harness::{Cluster, Command, Running, Turn, ports, s, until};
+use crate::harness::root;
+use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs` and this file.
 const WHOLE: [&str; 9] = [
@@ -23,8 +23,8 @@ const WHOLE: [&str; 9] = [
     "docs/members.md",
     "docs/security.md",
 ];
-/// Commands that begin like this are run by `readme.rs` and by the simulator's `sim/tests/suite.rs`. Those of
-/// Kubernetes are compared with the chart by `tests/chart/suite/pages.rs`.
+/// Commands that begin like this are run by `readme.rs` and by the simulator's `sim/tests/suite/commands.rs`.
+/// Those of Kubernetes are compared with the chart by `tests/chart/suite/pages.rs`.
 const BEGINNINGS: [&str; 9] = [
     "helm ",
     "kubectl ",
@@ -232,7 +232,6 @@ fn the_page_of_the_command_line_is_true() {
 /// The hosts are this one, with ports that are free, and each node has its own directory.
 #[test]
 fn the_commands_of_the_page_of_members_work() {
-    let _turn = Turn::shared();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let bin = bin(scratch.path());
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());

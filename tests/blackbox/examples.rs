@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use rusqlite::Connection;
 
-use crate::architecture::root;
 use crate::harness::pages::fenced;
-use crate::harness::{Command, Dev, Postgres, s};
+use crate::harness::root;
+use crate::harness::{Command, Dev, Postgres};
 
 const LINES_MAX: usize = 80;
 /// Builds all of them, as the tests are built.
@@ -26,6 +26,7 @@ pub struct Example {
 pub fn all() -> Vec<Example> {
     let files = fs::read_dir(root().join("client/examples")).expect("a directory of examples");
     let mut paths: Vec<PathBuf> = files.map(|file| file.expect("an entry").path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
     paths.sort();
     assert!(paths.len() >= 9, "the examples are found: {paths:?}");
     let read = |path: PathBuf| {
@@ -90,7 +91,7 @@ fn examples_are_short_and_say_what_they_print() {
 
 #[test]
 fn the_readme_names_every_example() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("README.md");
+    let readme = fs::read_to_string(root().join("client/examples/README.md")).expect("README.md");
     let missing: Vec<String> = all()
         .into_iter()
         .map(|example| example.name)
@@ -99,32 +100,35 @@ fn the_readme_names_every_example() {
     assert!(missing.is_empty(), "README.md: give each of {missing:?} a line in the table of examples");
 }
 
-#[test]
-fn examples_print_what_they_say_every_time() {
-    let examples = all();
-    let programs: Vec<PathBuf> = examples.iter().map(|example| built(&example.name)).collect();
+/// The example that needs a database.
+const OUTBOX: &str = "outbox";
+
+fn run_twice(examples: &[Example], args: &[&str]) {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
-    let database = Postgres::start("the example `outbox`");
-    let address = database.as_ref().map(Postgres::address);
     for time in ["first", "second"] {
-        for (example, program) in examples.iter().zip(&programs) {
-            let args = match (example.name.as_str(), &address) {
-                ("outbox", None) => continue,
-                ("outbox", Some(address)) => vec![address.as_str()],
-                _ => Vec::new(),
-            };
-            let ran =
-                Command::of(&program.to_string_lossy(), &dev.endpoints, &args).timeout(s(60)).run().ok();
+        for example in examples {
+            let ran = Command::of(&built(&example.name).to_string_lossy(), &dev.endpoints, args).run().ok();
             let printed: Vec<&str> = ran.stdout.lines().collect();
             let told = example.prints().expect("a block of what it prints");
             assert_eq!(printed, told, "{}, the {time} time", example.name);
             assert_eq!(ran.stderr, "", "{}, the {time} time", example.name);
         }
     }
-    if let Some(database) = database {
-        database.stop();
-    }
+}
+
+#[test]
+fn examples_print_what_they_say_every_time() {
+    run_twice(&all().into_iter().filter(|example| example.name != OUTBOX).collect::<Vec<_>>(), &[]);
+}
+
+#[test]
+#[ignore = "full tier: needs PostgreSQL"]
+fn the_outbox_example_prints_what_it_says_every_time() {
+    let database = Postgres::start();
+    let outbox = all().into_iter().find(|example| example.name == OUTBOX).expect("the example");
+    run_twice(&[outbox], &[&database.address()]);
+    database.stop();
 }
 
 /// P4, in the user's own database: the row has the write of who held the lease, and not the later one of who

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::architecture::root;
 use crate::harness::Cluster;
 use crate::harness::pages::{bin, blocks};
+use crate::harness::root;
 
 const PAGE: &str = "docs/features.md";
 
@@ -13,7 +13,7 @@ fn every_feature_shows_what_the_page_says() {
     let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
     let blocks = blocks(&page);
     assert!(blocks.len() >= 10 && blocks.iter().all(|block| !block.prints.is_empty()), "blocks that print");
-    let cluster = Cluster::alone(3, &[]);
+    let cluster = Cluster::start(3, &[]);
     let bin = bin(cluster.dir());
     let wrong: Vec<String> =
         blocks.iter().filter_map(|block| block.run(PAGE, &cluster.endpoints(), &bin)).collect();
@@ -40,7 +40,9 @@ fn every_row_of_the_table_names_what_is_run() {
                 let source = fs::read_to_string(root().join(file)).unwrap_or_default();
                 let test = source.split_once(&format!("fn {name}("));
                 test.is_some_and(|(before, _)| {
-                    before.trim_end_matches("async ").trim_end().ends_with("test]")
+                    // The simulator's tests are listed by hand, without an attribute.
+                    let attributes = before.rsplit("\n\n").next().unwrap_or_default();
+                    file.starts_with("sim/tests/") || attributes.contains("test]")
                 })
             }
             _ => false,

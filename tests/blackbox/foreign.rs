@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use quorate_client::{Peek, Start};
 use serde_json::{Value, json};
 
-use crate::architecture::root;
+use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, python, runtime, s, until};
 
 /// The Python of an environment with what `requirements.txt` names. The first test that asks makes it.

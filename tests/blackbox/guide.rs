@@ -3,10 +3,10 @@
 
 use std::fs;
 
-use crate::architecture::root;
 use crate::examples::{Example, all, built};
 use crate::harness::Dev;
 use crate::harness::pages::{Block, Fenced, bin, blocks, fenced};
+use crate::harness::root;
 
 const PAGE: &str = "docs/guide.md";
 /// Pages that are read beside the guide, on the same cluster.
@@ -69,7 +69,7 @@ fn lines(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_rust_of_the_pages_is_that_of_the_examples() {
-    let of_testing = "node/testing/tests/reservation.rs";
+    let of_testing = "node/testing/tests/suite/reservation.rs";
     let source = fs::read_to_string(root().join(of_testing)).expect(of_testing);
     let mut examples = all();
     examples.push(Example { name: of_testing.into(), source });
@@ -80,7 +80,7 @@ fn the_rust_of_the_pages_is_that_of_the_examples() {
         !wanted.is_empty() && examples.iter().any(|example| has(&example.source))
     };
     let others = OTHERS.map(|name| (name, 1));
-    let own = [(PAGE, 8), ("README.md", 3), ("docs/testing.md", 2)];
+    let own = [(PAGE, 8), ("README.md", 1), ("docs/testing.md", 2)];
     for (name, blocks) in own.into_iter().chain(others) {
         let rust: Vec<Fenced> =
             fenced(&read(name)).into_iter().filter(|block| block.language == "rust").collect();

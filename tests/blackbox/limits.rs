@@ -18,7 +18,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
 use tonic_types::StatusExt as _;
 
-use crate::harness::{Cluster, Turn, ports, runtime, s, until};
+use crate::harness::{Cluster, ports, runtime, s, until};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -215,7 +215,6 @@ async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
 /// An entry that no follower can take ends its leader loudly; the others go on without it.
 #[test]
 fn an_entry_that_peers_cannot_take_ends_its_leader() {
-    let _turn = Turn::shared();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(async {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::architecture::root;
+use crate::harness::root;
 use crate::harness::{Cluster, s, until};
 
 /// The series of a page with their figures.

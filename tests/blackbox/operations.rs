@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use crate::architecture::root;
 use crate::harness::pages::{bin, fenced};
+use crate::harness::root;
 use crate::harness::{Cluster, Command, S3, s};
 
 #[test]
+#[ignore = "full tier: needs an S3 server"]
 fn the_commands_and_files_of_the_pages_work() {
     let (mut cluster, s3) = (Cluster::start(3, &[]), S3::start());
     cluster.quorate(&["queue", "create", "orders"]).ok();

@@ -5,10 +5,11 @@ use crate::harness::{Command, Dev, Postgres, s, until};
 
 /// Killed between the two: its messages are in the queue, and their rows are in the outbox.
 #[test]
+#[ignore = "full tier: needs PostgreSQL"]
 fn a_relay_that_dies_before_it_deletes_its_rows_publishes_nothing_twice() {
     // First, since the database's time limit counts from its start.
     let program = built("outbox");
-    let Some(database) = Postgres::start("a relay that dies") else { return };
+    let database = Postgres::start();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
     let relay = || Command::of(&program.to_string_lossy(), &dev.endpoints, &[&database.address()]);

@@ -101,7 +101,7 @@ fn nothing_overtakes_a_line_that_is_refused() {
         cluster.quorate(&[&["publish", "q", "--file", "-"], flags].concat()).fails(2, &[told, "what to do:"]);
     }
     cluster.quorate(&["publish", "q", "body", "--format", "whole"]).fails(2, &["--format"]);
-    assert!(cluster.quorate(&["receive", "q", "--count", "1200"]).ok().took < s(60));
+    cluster.quorate(&["receive", "q", "--count", "1200"]).ok();
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::architecture::root;
+use crate::harness::root;
 use crate::harness::{Command, Dev, QUORATE, s};
 
 /// How the README calls the command.
@@ -56,11 +56,9 @@ fn run(line: &str, endpoints: &str, dir: &Path) {
 
 /// Every promise has a line of its own.
 #[test]
-fn the_readme_names_every_promise() {
-    let readme =
-        fs::read_to_string(root().join("README.md")).expect("a README.md at the root of the workspace");
-    for number in 1..=12 {
-        let named = readme.lines().any(|line| line.starts_with(&format!("| P{number} ")));
-        assert!(named, "README.md: give promise P{number} of the design a line in the table of promises");
+fn the_guarantees_page_names_every_promise() {
+    let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("the page");
+    for number in 1..=14 {
+        assert!(page.contains(&format!("\n| P{number} ")), "docs/guarantees.md has no row for P{number}");
     }
 }

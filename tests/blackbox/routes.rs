@@ -5,8 +5,8 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::architecture::root;
 use crate::harness::Cluster;
+use crate::harness::root;
 
 /// Routes that answer everybody, with what they tell: whoever runs the node asks them without credentials.
 const OPEN: [(&str, &[&str]); 3] =

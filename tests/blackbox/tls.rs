@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::architecture::root;
 use crate::harness::pages::{bin, blocks};
-use crate::harness::{Cluster, Command, Node, Output, Turn, ports, s, until};
+use crate::harness::root;
+use crate::harness::{Cluster, Command, Node, Output, ports, s, until};
 
 /// Three nodes that accept only who has a certificate.
 struct Secured {
@@ -80,10 +80,7 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
 /// a node is, and no queue.
 #[test]
 fn who_has_no_certificate_sees_no_queue() {
-    if Command::of("sh", "", &["-c", "command -v curl"]).run().code != 0 {
-        println!("SKIPPED: there is no curl here");
-        return;
-    }
+    assert_eq!(Command::of("sh", "", &["-c", "command -v curl"]).run().code, 0, "this test needs curl");
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "secret"]).ok();
     let ca = secured.dir.join("ca.crt");
@@ -179,15 +176,18 @@ fn connections_that_stay_silent_hold_up_nobody_and_go_when_they_are_many() {
 fn who_does_not_shake_hands_is_let_go() {
     let secured = Secured::start();
     let node = &secured.cluster.nodes()[0];
+    let begun = Instant::now();
     let silent: Vec<TcpStream> = [&node.client_addr, &node.peer_addr, &node.http_addr]
         .map(|addr| TcpStream::connect(addr.as_str()).expect("it listens"))
         .into();
-    let begun = Instant::now();
     for mut connection in silent {
-        connection.set_read_timeout(Some(s(9))).expect("a timeout");
+        connection.set_read_timeout(Some(s(60))).expect("a timeout");
         let ended = connection.read(&mut [0; 8]);
-        assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
-        assert!((s(4)..s(8)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        assert!(
+            ended.as_ref().map_or_else(|e| e.kind() != std::io::ErrorKind::WouldBlock, |read| *read == 0),
+            "{ended:?}"
+        );
+        assert!(begun.elapsed() > s(4), "closed before the handshake timeout");
     }
 }
 
@@ -236,7 +236,6 @@ fn a_node_does_not_listen_to_strangers_unless_it_is_told_to() {
 
 #[test]
 fn the_commands_of_the_page_of_security_work() {
-    let _turn = Turn::shared();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let path = format!("{}:{}", bin(scratch.path()).display(), std::env::var("PATH").unwrap_or_default());
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use quorate_machine::Versions;
 
-use crate::architecture::root;
 use crate::examples::built;
+use crate::harness::root;
 use crate::harness::{Cluster, Load, QUORATE, s, until};
 
 fn until_state(cluster: &Cluster, state: &str) {

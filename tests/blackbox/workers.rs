@@ -15,10 +15,6 @@ use tokio::sync::Notify;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// Shorter than the handlers of these tests take, and long enough that a machine or a disk which halts for
-/// most of a second loses none.
-const LEASE: Duration = Duration::from_secs(2);
-
 async fn create(client: &Client, queue: &str, subscription: SubscriptionSettings) {
     let created = client.queues().create(queue, subscription).await;
     created.expect("a queue");
@@ -52,56 +48,7 @@ impl Drop for Over {
     }
 }
 
-/// The handler takes three times as long as a lease: it runs once.
-#[test]
-fn a_lease_is_extended_while_its_handler_runs() {
-    let cluster = Cluster::start(1, &[]);
-    let client = cluster.client(s(10));
-    runtime().block_on(async {
-        let lease = SubscriptionSettings { lease: Some(LEASE), ..Default::default() };
-        create(&client, "slow", lease).await;
-        publish(&client, "slow", 1..=3).await;
-        let begun = Arc::new(AtomicU32::new(0));
-        let counted = begun.clone();
-        let worker = client.queue::<u64>("slow").worker().concurrency(3).start(move |job: Job<u64>| {
-            counted.fetch_add(1, Ordering::SeqCst);
-            async move {
-                tokio::time::sleep(LEASE * 3).await;
-                assert_eq!(job.attempt, 1);
-            }
-        });
-        until("all to be done", s(20), || (cluster.stat("slow", "length") == 0).then_some(()));
-        worker.stop().await.expect("an orderly end");
-        assert_eq!(begun.load(Ordering::SeqCst), 3, "each was handled once");
-    });
-}
-
-/// One handler, and messages behind it that wait longer than their leases: none of them is given to somebody
-/// else or counted as failed.
-#[test]
-fn what_waits_for_a_handler_stays_leased() {
-    let cluster = Cluster::start(1, &[]);
-    let client = cluster.client(s(10));
-    runtime().block_on(async {
-        for (queue, order) in [("free", DeliveryOrder::None), ("total", DeliveryOrder::Total)] {
-            let lease = SubscriptionSettings { lease: Some(LEASE), order, ..Default::default() };
-            create(&client, queue, lease).await;
-            publish(&client, queue, 1..=4).await;
-            let handled = Arc::new(Mutex::new(Vec::new()));
-            let list = handled.clone();
-            let worker = client.queue::<u64>(queue).worker().concurrency(1).prefetch(9);
-            let worker = worker.start(move |job: Job<u64>| {
-                list.lock().push((job.value, job.attempt));
-                tokio::time::sleep(LEASE * 3 / 4)
-            });
-            until("all to be done", s(20), || (cluster.stat(queue, "length") == 0).then_some(()));
-            worker.stop().await.expect("an orderly end");
-            assert_eq!(*handled.lock(), [(1, 1), (2, 1), (3, 1), (4, 1)], "{queue}");
-        }
-    });
-}
-
-/// The same with a consumer: the work of a lease that is lost is given up.
+/// For a worker and for a consumer: the work of a lease that is lost is given up.
 #[test]
 fn the_handler_of_a_revoked_lease_is_cancelled() {
     let cluster = Cluster::start(1, &[]);

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use quorate_client::{BoxedIo, Client, Connector, Error, QueueSettings, Reason, TcpConnector};
 
 use crate::fake::Fake;
+use crate::fake::pipes::in_memory;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -99,12 +100,10 @@ async fn only_a_change_that_may_have_been_made_is_unknown_when_no_leader_is_foun
 }
 
 /// Of what any node may answer, the next one is asked long before the one that hangs is given up.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_hangs_does_not_hold_up_a_question_that_others_can_answer() {
-    let (silent, other) = (Fake::start().await, Fake::start().await);
+    let ([silent, other], client) = in_memory(WAIT_TIMEOUT);
     silent.state.lock().silent = true;
-    let endpoints = [&silent, &other].map(|fake| format!("http://{}", fake.address));
-    let client = Client::builder().endpoints(endpoints).timeout(Duration::from_secs(5)).build().unwrap();
     let asked_at = tokio::time::Instant::now();
     let members = client.cluster().members().await.unwrap();
     assert_eq!(members.members[0].client_addr, other.address);
@@ -112,12 +111,10 @@ async fn a_node_that_hangs_does_not_hold_up_a_question_that_others_can_answer() 
 }
 
 /// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_elected_while_the_silent_one_is_tried_is_found_at_once() {
-    let (silent, next) = (Fake::start().await, Fake::start().await);
+    let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
     next.state.lock().leader_addr = Some(silent.address.clone());
-    let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
-    let client = Client::builder().endpoints(endpoints).timeout(WAIT_TIMEOUT).build().unwrap();
     let producer = client.raw_queue("q").producer().open().await.unwrap();
     (silent.state.lock().silent, silent.state.lock().hold) = (true, true);
     next.state.lock().producer = silent.state.lock().producer.take();

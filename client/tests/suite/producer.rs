@@ -5,6 +5,7 @@ use futures::FutureExt as _;
 use quorate_client::{Error, Message, Pending, Producer, Raw, Reason};
 
 use crate::fake::Fake;
+use crate::fake::pipes::in_memory;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -250,10 +251,10 @@ async fn a_close_whose_fate_cannot_be_told_says_so() {
 }
 
 /// What does not fill a batch waits for more, but not when somebody waits for it.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn messages_wait_for_their_batch_to_fill_as_long_as_they_may() {
-    let fake = Fake::start().await;
-    let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
+    let ([fake], client) = in_memory(WAIT_TIMEOUT);
+    let queue = client.raw_queue("q");
     let linger = Duration::from_millis(300);
     let producer = queue.producer().batch_messages(10).linger(linger).open().await.unwrap();
     let sent_at = tokio::time::Instant::now();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::grant;
 use super::options::Options;
-use super::output::{Format, print_done, print_json, print_line, print_table};
+use super::output::{Format, print_done, print_json, print_table};
 use super::secret::{self, To};
 use super::table::table;
 use super::units::rfc3339;

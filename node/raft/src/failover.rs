@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
-use quorate_simpoint::buggify;
+use quorate_simpoint::{Bug, buggify, planted};
 use tokio::io::AsyncReadExt as _;
 
 use crate::leadership::Leadership;
@@ -102,7 +102,7 @@ async fn refused(transport: &dyn Transport, addr: &str) {
                 tokio::time::sleep(if has_held { RECONNECT_INTERVAL_FIRST } else { RECONNECT_INTERVAL })
                     .await;
             }
-            Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused => return,
+            Ok(Err(e)) if e.kind() == ErrorKind::ConnectionRefused && !planted(Bug::RefusalIgnored) => return,
             Ok(Err(_)) | Err(_) => {
                 tokio::time::sleep(unreachable).await;
                 unreachable = (2 * unreachable).min(UNREACHABLE_INTERVAL_MAX);

@@ -56,8 +56,8 @@ pub async fn run(replica: Replica) {
     }
 }
 
-/// Followers that are sent no entries, being nearly full, see [`crate::disk_policy::Voters::spared`]. What would
-/// make room there may lie behind more entries than it can hold: a snapshot has no such entries. It is
+/// Followers that are sent no entries, being nearly full, see [`crate::disk_policy::Voters::spared`]. What
+/// would make room there may lie behind more entries than it can hold: a snapshot has no such entries. It is
 /// offered where the log lacks what the follower lacks, and taken if it fits.
 #[derive(Default)]
 struct Spared {

@@ -229,7 +229,8 @@ impl Map {
     /// `alone` takes what whoever has a [`held_view`](Map::held_view) holds meanwhile.
     ///
     /// # Errors
-    /// What is fatal; [`Error::Closed`] instead of a wait once there is no [`space_retry`](Map::lose_patience).
+    /// What is fatal; [`Error::Closed`] instead of a wait once there is no
+    /// [`space_retry`](Map::lose_patience).
     pub async fn recover<G>(
         &self,
         failure: Failure,

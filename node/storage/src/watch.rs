@@ -50,8 +50,8 @@ impl Watch {
         Ok(Watch { looks, actor: runner.run("quorate-watch", Box::pin(actor)) })
     }
 
-    /// Brings [`ShardLog::free_space`] and [`State::free_space`] up to date. It takes as long as the disk takes to
-    /// answer.
+    /// Brings [`ShardLog::free_space`] and [`State::free_space`] up to date. It takes as long as the disk
+    /// takes to answer.
     ///
     /// # Errors
     /// [`Error::Gone`]: nothing may be acknowledged any more.

@@ -251,6 +251,8 @@ bugs! {
     ClientReordersOnReconnect = "client-reorders-on-reconnect", "P3";
     /// A producer numbers what has no receipt anew when it has lost its stream, also what was stored.
     ClientResendsUnderNewSeq = "client-resends-under-new-seq", "P5";
+    /// A follower waits for the election timeout although the leader refuses its connections.
+    RefusalIgnored = "refusal-ignored", "P8";
     /// A new leader writes a scheduled backup at once, although the last one is recent.
     LastBackupIgnored = "last-backup-ignored", "P14";
     /// A transaction without an answer is sent again under another number.

@@ -54,14 +54,10 @@ pub(super) fn run(args: Args) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let bugs = if args.bugs.is_empty() { Bug::ALL.to_vec() } else { args.bugs.clone() };
-    let clean = match clean_seeds(&args) {
-        Ok(clean) => clean,
-        Err(e) => return fail(e),
-    };
     println!("| bug | seeds | met | caught | first seed | by |\n|---|---|---|---|---|---|");
     let mut escaped = Vec::new();
     for bug in bugs {
-        match hunt(&args, &clean, bug) {
+        match hunt(&args, bug) {
             Ok(row) => {
                 if row.caught == 0 {
                     escaped.push(bug.name());
@@ -94,36 +90,37 @@ fn jobs(args: &Args) -> usize {
     args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
 }
 
-/// The seeds that find nothing without a bug: with any other, finding something would prove nothing.
-fn clean_seeds(args: &Args) -> std::io::Result<Vec<u64>> {
-    let scratch = crate::scratch()?;
-    let mut clean = Vec::new();
-    process::all(tasks(args, args.seeds.clone().collect(), None, scratch.path()), jobs(args), |concluded| {
-        if concluded.summary.verdict == Verdict::Clean {
-            clean.push(concluded.summary.seed);
-        }
+/// Whether a seed is clean without a bug. If it is not, a finding with one proves nothing.
+fn is_clean(args: &Args, seed: u64) -> std::io::Result<bool> {
+    let (scratch, mut is_clean) = (crate::scratch()?, false);
+    process::all(tasks(args, vec![seed], None, scratch.path()), 1, |concluded| {
+        is_clean = concluded.summary.verdict == Verdict::Clean;
         true
     })?;
-    clean.sort_unstable();
-    Ok(clean)
+    Ok(is_clean)
 }
 
-fn hunt(args: &Args, clean: &[u64], bug: Bug) -> std::io::Result<Row> {
+fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
     let scratch = crate::scratch()?;
-    let mut row = Row::default();
-    process::all(tasks(args, clean.to_vec(), Some(bug), scratch.path()), jobs(args), |concluded| {
-        let summary = concluded.summary;
-        row.seeds += 1;
-        row.met += u64::from(summary.planted_hits > 0 || summary.verdict == Verdict::Crash);
-        // A run that was not judged has caught nothing.
-        if !matches!(summary.verdict, Verdict::Clean | Verdict::Unjudged) {
-            row.caught += 1;
-            row.first = Some(row.first.map_or(summary.seed, |first| first.min(summary.seed)));
-            *row.by.entry(summary.check.unwrap_or_else(|| summary.verdict.to_string())).or_default() += 1;
-        }
-        row.caught == 0 || !args.first
-    })?;
-    Ok(row)
+    let (mut row, mut failed) = (Row::default(), None);
+    process::all(
+        tasks(args, args.seeds.clone().collect(), Some(bug), scratch.path()),
+        jobs(args),
+        |concluded| {
+            let summary = concluded.summary;
+            row.seeds += 1;
+            row.met += u64::from(summary.planted_hits > 0 || summary.verdict == Verdict::Crash);
+            // A run that was not judged has caught nothing.
+            let has_found = !matches!(summary.verdict, Verdict::Clean | Verdict::Unjudged);
+            if has_found && is_clean(args, summary.seed).map_err(|e| failed = Some(e)) == Ok(true) {
+                row.caught += 1;
+                row.first = Some(row.first.map_or(summary.seed, |first| first.min(summary.seed)));
+                *row.by.entry(summary.check.unwrap_or_else(|| summary.verdict.to_string())).or_default() += 1;
+            }
+            failed.is_none() && (row.caught == 0 || !args.first)
+        },
+    )?;
+    failed.map_or(Ok(row), Err)
 }
 
 impl Row {

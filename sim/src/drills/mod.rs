@@ -8,6 +8,7 @@ mod books;
 mod clock;
 mod compact;
 mod drain;
+mod failover;
 mod founder;
 mod recover;
 mod relocate;
@@ -37,6 +38,8 @@ pub(crate) enum Drill {
     Recover,
     /// The first node loses its disk while the others restart.
     Founder,
+    /// Leaders crash, fall silent and stop, and work resumes within the promised time.
+    Failover,
     /// Compaction of each node.
     Compact,
     /// A drained node, while leaders die.
@@ -68,6 +71,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Backups => backups::run(stage),
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
+        Drill::Failover => failover::run(stage),
         Drill::Compact => compact::run(stage),
         Drill::Drain => drain::run(stage),
         Drill::Relocate => relocate::run(stage),

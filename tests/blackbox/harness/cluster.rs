@@ -8,13 +8,12 @@ use quorate_client::{Client, Role};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Command, Node, Output, Turn, runtime, s, until};
+use super::{Command, Node, Output, runtime, s, until};
 
 /// A cluster under test. Everything ends when it is dropped, in the order of the fields.
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
-    _turn: Turn,
 }
 
 /// One line of `cluster status`.
@@ -42,11 +41,6 @@ impl Cluster {
         Self::prepare(count, flags).started()
     }
 
-    /// [`Cluster::start`] while no other cluster runs, for tests that measure time.
-    pub fn alone(count: usize, flags: &[&str]) -> Self {
-        Self::prepare_with(Turn::alone(), count, flags).started()
-    }
-
     fn started(mut self) -> Self {
         let cluster = &mut self;
         for node in &mut cluster.nodes {
@@ -61,13 +55,9 @@ impl Cluster {
 
     /// The nodes `n1`, `n2`, … with their addresses, not started.
     pub fn prepare(count: usize, flags: &[&str]) -> Self {
-        Self::prepare_with(Turn::shared(), count, flags)
-    }
-
-    fn prepare_with(turn: Turn, count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = (1..=count).map(|i| Node::new(&format!("n{i}"), dir.path())).collect();
-        let mut cluster = Self { nodes, dir, _turn: turn };
+        let mut cluster = Self { nodes, dir };
         cluster.set_flags(flags);
         cluster
     }

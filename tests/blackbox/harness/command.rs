@@ -30,8 +30,6 @@ pub struct Output {
     pub stdout: String,
     /// Standard error.
     pub stderr: String,
-    /// From start to end.
-    pub took: Duration,
 }
 
 /// A command that runs. It is killed when this is dropped.
@@ -118,10 +116,9 @@ impl Running {
         let left = self.timeout.saturating_sub(self.started.elapsed());
         let what = format!("the end of: {}", self.shown);
         let status = until(&what, left, || self.child.try_wait().expect("a child can be waited for"));
-        let took = self.started.elapsed();
         let stdout = text(&self.stdout);
         let stderr = text(&self.stderr);
-        Output { shown: self.shown.clone(), code: status.code().unwrap_or(-1), stdout, stderr, took }
+        Output { shown: self.shown.clone(), code: status.code().unwrap_or(-1), stdout, stderr }
     }
 
     /// Sends it a signal.
@@ -163,7 +160,7 @@ impl Drop for Running {
 impl Output {
     /// What a node left that ended by itself.
     pub(super) fn of_node(name: &str, code: i32, stdout: String, stderr: String) -> Self {
-        Self { shown: format!("serve --name {name}"), code, stdout, stderr, took: Duration::ZERO }
+        Self { shown: format!("serve --name {name}"), code, stdout, stderr }
     }
 
     /// Panics unless the command succeeded.

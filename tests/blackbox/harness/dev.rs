@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use super::{Command, Output, Running, Turn, ports, s, until};
+use super::{Command, Output, Running, ports, s, until};
 
 /// Distance between the ports of two nodes of `dev`.
 const PORTS_PER_NODE: u16 = 10;
@@ -14,14 +14,12 @@ pub struct Dev {
     running: Running,
     /// The nodes' client APIs, as its ready line tells them.
     pub endpoints: String,
-    _turn: Turn,
 }
 
 impl Dev {
     /// Starts `dev` with these flags on ports that are free, with its temporary files below `scratch`, and
     /// waits for its ready line.
     pub fn start(nodes: u16, flags: &[&str], scratch: &Path) -> Self {
-        let turn = Turn::shared();
         let port_base = ports::free_row(nodes * PORTS_PER_NODE).to_string();
         let nodes = nodes.to_string();
         let own = ["dev", "--nodes", &nodes, "--port-base", &port_base];
@@ -32,7 +30,7 @@ impl Dev {
             running.said().lines().find(|line| line.starts_with("ready ")).map(str::to_owned)
         });
         let endpoints = line.trim_start_matches("ready ").to_owned();
-        Self { running, endpoints, _turn: turn }
+        Self { running, endpoints }
     }
 
     /// Runs a command against it.

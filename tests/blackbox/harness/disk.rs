@@ -1,5 +1,4 @@
-//! Disks that are small, or do not answer. Both need what not every machine has; whoever asks in vain says
-//! that it skips.
+//! Disks that are small, or that stall.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,18 +10,15 @@ use tempfile::TempDir;
 pub struct SmallVolume(TempDir);
 
 impl SmallVolume {
-    /// One of so many MiB, if this machine lets us.
-    pub fn mount(mib: u32) -> Option<Self> {
+    /// Mounts one of so many MiB. Needs root.
+    pub fn mount(mib: u32) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
             .arg(dir.path())
             .output();
-        if mounted.is_ok_and(|output| output.status.success()) {
-            return Some(Self(dir));
-        }
-        eprintln!("SKIPPED: no file system can be mounted here (root may)");
-        None
+        assert!(mounted.is_ok_and(|output| output.status.success()), "this test needs root to mount a tmpfs");
+        Self(dir)
     }
 
     /// Where it is.
@@ -61,8 +57,8 @@ pub struct Stall {
 const SOURCE: &str = include_str!("stall.c");
 
 impl Stall {
-    /// The library, if there is a compiler for C.
-    pub fn build() -> Option<Self> {
+    /// Compiles the library.
+    pub fn build() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let source = dir.path().join("stall.c");
         fs::write(&source, SOURCE).expect("a file is written");
@@ -71,11 +67,8 @@ impl Stall {
             .arg(dir.path().join("stall.so"))
             .arg(&source)
             .output();
-        if built.is_ok_and(|output| output.status.success()) {
-            return Some(Self { dir });
-        }
-        eprintln!("SKIPPED: there is no compiler for C here");
-        None
+        assert!(built.is_ok_and(|output| output.status.success()), "this test needs a C compiler, as `cc`");
+        Self { dir }
     }
 
     /// What a node's process needs in its environment.

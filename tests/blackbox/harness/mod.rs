@@ -32,10 +32,10 @@ pub use s3::S3;
 pub use terminal::Terminal;
 pub use tree::{Page, pages, pages_with};
 
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::Runtime;
 
 /// The command under test.
@@ -43,26 +43,9 @@ pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// Between two looks at a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Clusters mostly wait, so several run beside each other: as many as there are threads for tests. Whoever
-/// measures how long something takes runs alone.
-static TURN: RwLock<()> = RwLock::new(());
-
-/// Held while a cluster runs.
-pub enum Turn {
-    Shared { _guard: RwLockReadGuard<'static, ()> },
-    Alone { _guard: RwLockWriteGuard<'static, ()> },
-}
-
-impl Turn {
-    /// Waits until nobody runs alone.
-    pub fn shared() -> Self {
-        Self::Shared { _guard: TURN.read() }
-    }
-
-    /// Waits until no other cluster runs.
-    pub fn alone() -> Self {
-        Self::Alone { _guard: TURN.write() }
-    }
+/// The root of the repository.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is node/cli")
 }
 
 /// Looks again and again until `look` gives something; panics with what was waited for after `patience`.

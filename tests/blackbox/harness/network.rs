@@ -52,14 +52,12 @@ pub fn address(host: usize) -> String {
 }
 
 impl Network {
-    /// Runs a test on the host of the clients, if this machine lets us.
+    /// Runs a test on the host of the clients.
     pub fn around(test: impl FnOnce(&Network) + Send) {
         on_a_thread(|| {
             // The thread ends up in the last namespace, and so does all that it starts.
-            let hosts = match (0..HOSTS).map(Host::enter_new).collect() {
-                Ok(hosts) => hosts,
-                Err(why) => return eprintln!("SKIPPED: no namespaces (root with iproute2 has some): {why}"),
-            };
+            let hosts: Result<_, _> = (0..HOSTS).map(Host::enter_new).collect();
+            let hosts = hosts.expect("this test needs root and iproute2 for network namespaces");
             let (network, router) = (Arc::new(Network { hosts, links: Mutex::default() }), runtime());
             (0..HOSTS).for_each(|from| drop(router.spawn(network.clone().route(from))));
             test(&network);

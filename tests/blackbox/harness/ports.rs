@@ -1,66 +1,73 @@
-//! Ports that nobody listens on.
+//! Free ports that no other test gets, in this process or another.
 
+use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Below the range that the system draws outgoing ports from: a node that is down must find its port free
-/// when it comes back, and a peer that dials it meanwhile must not meet itself there.
+use parking_lot::Mutex;
+
+/// Below the range of outgoing ports: a stopped node must find its port free when it restarts, and a peer
+/// that dials it meanwhile must not connect to itself.
 const FIRST: u16 = 10_000;
-const COUNT: u16 = 20_000;
+const BLOCK_PORTS: u16 = 50;
+const BLOCKS: u16 = 400;
 
-/// How many ports this process has looked at.
-static LOOKED_AT: AtomicU32 = AtomicU32::new(0);
+/// Hands out ports from blocks. A locked file reserves each block until the process ends.
+struct Blocks {
+    locks: Vec<File>,
+    unused: std::ops::Range<u16>,
+}
 
-/// A port that is free, and that no other call in this process gets.
+static OWN: Mutex<Blocks> = Mutex::new(Blocks { locks: Vec::new(), unused: 0..0 });
+
+/// A free port.
 pub fn free() -> u16 {
-    loop {
-        let port = next(1);
-        if is_free(port) {
-            return port;
-        }
-    }
+    free_row(1)
 }
 
-/// The first of `count` ports in a row that are free.
+/// The first of `count` consecutive free ports.
 pub fn free_row(count: u16) -> u16 {
-    loop {
-        let first = next(count);
-        if (first..first + count).all(is_free) {
-            return first;
+    OWN.lock().take(count)
+}
+
+impl Blocks {
+    fn take(&mut self, count: u16) -> u16 {
+        assert!(count <= BLOCK_PORTS, "a row lies within one block");
+        loop {
+            if self.unused.len() < count.into() {
+                self.reserve();
+            }
+            let first = self.unused.start;
+            self.unused.start += count;
+            if (first..first + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+                return first;
+            }
         }
     }
-}
 
-/// Test processes that run at the same time start far from each other.
-fn next(count: u16) -> u16 {
-    let start = std::process::id() % 200 * 100;
-    loop {
-        let looked_at = LOOKED_AT.fetch_add(count.into(), Ordering::Relaxed);
-        if let Some(first) = row(start + looked_at, count) {
-            return first;
+    fn reserve(&mut self) {
+        let dir =
+            std::env::temp_dir().join(format!("quorate-test-ports-{}", rustix::process::getuid().as_raw()));
+        fs::create_dir_all(&dir).expect("a directory for the locks");
+        // Starting at the process id avoids the block that the previous test has just left.
+        let start = (std::process::id() % u32::from(BLOCKS)) as u16;
+        for block in (start..BLOCKS).chain(0..start) {
+            let lock = File::create(dir.join(block.to_string())).expect("a lock file");
+            if lock.try_lock().is_ok() {
+                self.locks.push(lock);
+                self.unused = FIRST + block * BLOCK_PORTS..FIRST + (block + 1) * BLOCK_PORTS;
+                return;
+            }
         }
+        panic!("all blocks of ports are reserved");
     }
-}
-
-/// The first of `count` ports from this place on. A row that would reach over the last port is none: so rows
-/// of any length never share a port.
-fn row(place: u32, count: u16) -> Option<u16> {
-    let place = u16::try_from(place % u32::from(COUNT)).expect("less than COUNT");
-    (place + count <= COUNT).then_some(FIRST + place)
-}
-
-fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 #[test]
-fn rows_of_any_length_never_share_a_port() {
-    let (mut place, mut seen) = (u32::from(COUNT) - 500, std::collections::BTreeSet::new());
-    for count in [1, 30, 1, 40, 3].into_iter().cycle().take(100) {
-        let first = row(place, count);
-        place += u32::from(count);
-        for port in first.into_iter().flat_map(|first| first..first + count) {
-            assert!(seen.insert(port), "{port} was given out before");
-        }
+fn two_owners_never_get_the_same_port() {
+    let mut owners = [0, 1].map(|_| Blocks { locks: Vec::new(), unused: 0..0 });
+    let mut seen = std::collections::BTreeSet::new();
+    for (turn, count) in [1, 30, 1, 40, 3].into_iter().cycle().take(20).enumerate() {
+        let first = owners[turn % 2].take(count);
+        assert!((first..first + count).all(|port| seen.insert(port)), "the row at {first} overlaps another");
     }
 }

@@ -1,6 +1,5 @@
 //! A PostgreSQL of a test's own.
 
-use std::io::{Write as _, stderr};
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Signal, getuid};
@@ -19,15 +18,9 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts one with an empty database. None if it is not installed, and then a line says that `test` is
-    /// skipped.
-    pub fn start(test: &str) -> Option<Self> {
-        let Some(bin) = installed() else {
-            // Written and not printed: of a test that passes, nobody sees what it prints.
-            let line = format!("\nSKIPPED: {test}: install the package postgresql for it\n");
-            stderr().write_all(line.as_bytes()).expect("standard error");
-            return None;
-        };
+    /// Starts one with an empty database.
+    pub fn start() -> Self {
+        let bin = installed().expect("this test needs the Debian package postgresql");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let own = dir.path().to_str().expect("a path in UTF-8");
         let data = format!("{own}/data");
@@ -49,7 +42,7 @@ impl Postgres {
         let server = command("postgres", &["-D", &data, "-k", own, "-h", "", "-F"]).start();
         let database = Self { bin, server, dir };
         until("PostgreSQL to answer", s(60), || (database.psql("SELECT 1").run().code == 0).then_some(()));
-        Some(database)
+        database
     }
 
     /// How a client of libpq's settings reaches it.

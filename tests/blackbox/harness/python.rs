@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{Command, s};
-use crate::architecture::root;
+use crate::harness::root;
 
 const NEEDED: &str = "this test needs Python 3.9 or newer with venv and pip, found as `python3`: \
                       install python3, python3-venv and python3-pip, or take it from python.org";
@@ -20,6 +20,9 @@ pub fn installed(requirements: &str, name: &str) -> PathBuf {
         Err(error) => panic!("{NEEDED}\n{error}"),
     };
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    // Tests run in processes of their own, and only one of them may install.
+    let lock = fs::File::create(dir.with_extension("lock")).expect("a lock file");
+    lock.lock().expect("the lock");
     let (python, marker) = (dir.join("bin/python"), dir.join("installed"));
     let content = format!("{version}{wanted}");
     if fs::read_to_string(&marker).is_ok_and(|installed| installed == content) {

@@ -8,7 +8,7 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 
-use crate::architecture::root;
+use crate::harness::root;
 
 /// So deep are messages in messages, at most; the decoder allows for 100.
 const DEPTH_MAX: u32 = 120;

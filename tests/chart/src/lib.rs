@@ -1,8 +1,7 @@
 //! The chart as Helm renders it, for tests: [`Release`] asks Helm, [`Object`] is the result, and [`Schemas`]
 //! says whether Kubernetes would take it.
 //!
-//! Helm and the schemas are fetched by `helm/tools.sh`, once. Where that is not possible, [`tools`] reports
-//! it and returns nothing, and the tests pass without having looked.
+//! Helm and the schemas are fetched by `helm/tools.sh`, once.
 
 mod object;
 mod pod;
@@ -16,4 +15,4 @@ pub use pod::{Pod, Probe};
 pub use release::{Release, copy_chart};
 pub use running::{last_words, program, until};
 pub use schemas::Schemas;
-pub use tools::{Tools, root, skip, tools};
+pub use tools::{Tools, root, tools};

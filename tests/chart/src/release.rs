@@ -99,7 +99,7 @@ impl Release {
     }
 
     fn run(&self, verb: &[&str], more: &[&str]) -> Result<String, String> {
-        let Tools { helm, .. } = tools().expect("a test asks for the tools first");
+        let Tools { helm, .. } = tools();
         let mut command = Command::new(helm);
         command.args(verb).arg(&self.name).arg(&self.chart).args(&self.arguments).args(more);
         // No cluster of the user's is asked, nor changed.

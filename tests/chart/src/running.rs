@@ -6,24 +6,19 @@ use std::{env, fs};
 
 use tokio::time::Instant;
 
-use crate::skip;
-
 /// Names the program under test; by default it is the one that was built with the tests.
 const PROGRAM: &str = "QUORATE_PROGRAM";
 /// Between two looks at a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The program, if it is there. Else it is said loudly that this is not tested.
-pub fn program(tested: &str) -> Option<PathBuf> {
+/// The program under test.
+pub fn program() -> PathBuf {
     let given = env::var_os(PROGRAM).map(PathBuf::from);
     let own = env::current_exe().expect("the path of this program");
     let built = own.ancestors().nth(2).expect("a directory above deps").join("quorate");
     let program = given.unwrap_or(built);
-    if program.is_file() {
-        return Some(program);
-    }
-    skip(tested, &format!("there is no {}: build it, or name one in {PROGRAM}", program.display()));
-    None
+    assert!(program.is_file(), "there is no {}: build it, or name one in {PROGRAM}", program.display());
+    program
 }
 
 /// Looks again and again until `look` gives something.

@@ -1,6 +1,6 @@
 //! The programs and files that the tests need beside the chart.
 
-use std::io::{self, Write as _};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -19,30 +19,21 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is tests/chart")
 }
 
-/// The tools, fetched when a test first asks. Without them a test has nothing to do.
-pub fn tools() -> Option<&'static Tools> {
-    static FOUND: OnceLock<Option<Tools>> = OnceLock::new();
-    FOUND.get_or_init(fetch).as_ref()
+/// The tools, downloaded when a test first needs them.
+pub fn tools() -> &'static Tools {
+    static FOUND: OnceLock<Tools> = OnceLock::new();
+    FOUND.get_or_init(fetch)
 }
 
-fn fetch() -> Option<Tools> {
+fn fetch() -> Tools {
     let dir = root().join("target/chart-tools");
-    let output = Command::new("sh").arg(root().join("helm/tools.sh")).arg(&dir).output();
-    let why = match output {
-        Ok(output) if output.status.success() => {
-            let said = String::from_utf8_lossy(&output.stdout).into_owned();
-            let helm = said.lines().last().expect("the path of helm").into();
-            return Some(Tools { helm, schemas: dir.join("schemas") });
-        }
-        Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
-        Err(error) => error.to_string(),
-    };
-    skip("the chart", &format!("helm/tools.sh failed:\n{why}"));
-    None
-}
-
-/// Says loudly what is not tested here, and why.
-pub fn skip(tested: &str, why: &str) {
-    // The handle itself: a passing test keeps what the macros print to itself.
-    writeln!(io::stderr(), "\nSKIPPED: {tested}: not tested, {why}").expect("standard error");
+    fs::create_dir_all(&dir).expect("a directory for the tools");
+    // Tests run in processes of their own, and only one of them may download.
+    let lock = File::create(dir.join("lock")).expect("a lock file");
+    lock.lock().expect("the lock");
+    let output = Command::new("sh").arg(root().join("helm/tools.sh")).arg(&dir).output().expect("sh");
+    let problem = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "this test needs Helm 4, and helm/tools.sh failed:\n{problem}");
+    let helm = String::from_utf8_lossy(&output.stdout).lines().last().expect("the path of helm").into();
+    Tools { helm, schemas: dir.join("schemas") }
 }

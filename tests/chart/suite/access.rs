@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chart::{Object, Pod, Release, find, only, root, tools};
+use chart::{Object, Pod, Release, find, only, root};
 use serde_json::Value;
 
 use crate::sound::selects;
@@ -25,9 +25,6 @@ fn covers(name: &str, host: &str) -> bool {
 
 #[test]
 fn the_certificate_names_every_pod_and_every_address() {
-    if tools().is_none() {
-        return;
-    }
     let objects = example("cert-manager").set(&["external.type=", "replicaCount=9"]).objects();
     let certificate = only(&objects, "Certificate");
     for pod in 0..9 {
@@ -52,9 +49,6 @@ fn the_certificate_names_every_pod_and_every_address() {
 /// A file that Kubernetes mounts by itself, with `subPath`, stays as it was when the secret changes.
 #[test]
 fn new_certificates_reach_the_nodes() {
-    if tools().is_none() {
-        return;
-    }
     let objects = example("tls-secret").objects();
     let pod = Pod::of(only(&objects, "StatefulSet"), 0);
     let mounts = pod.container("/volumeMounts").as_array().expect("files");
@@ -66,9 +60,6 @@ fn new_certificates_reach_the_nodes() {
 
 #[test]
 fn secrets_are_closed_and_may_be_deleted_after_use() {
-    if tools().is_none() {
-        return;
-    }
     let objects = example("production").upgrade().set(&["scaleDown.hook=always"]).objects();
     let pods: Vec<Pod> = objects.iter().filter(|o| o.pod().is_some()).map(|o| Pod::of(o, 0)).collect();
     assert_eq!(pods.len(), 3, "nodes, test, and the step before scaling down");
@@ -86,9 +77,6 @@ fn secrets_are_closed_and_may_be_deleted_after_use() {
 
 #[test]
 fn the_network_policy_admits_who_needs_it() {
-    if tools().is_none() {
-        return;
-    }
     let objects = example("metrics").upgrade().set(&["scaleDown.hook=always"]).objects();
     let policy = only(&objects, "NetworkPolicy");
     let from = |port: &str| -> Vec<Value> {
@@ -119,9 +107,6 @@ fn the_network_policy_admits_who_needs_it() {
 
 #[test]
 fn clients_outside_are_told_an_address_that_leads_to_the_pod() {
-    if tools().is_none() {
-        return;
-    }
     let told = |objects: &[Object]| {
         let variables = Pod::of(only(objects, "StatefulSet"), 2).variables("10.0.0.2");
         variables["QUORATE_ADVERTISE_CLIENT_ADDR"].clone()
@@ -140,9 +125,6 @@ fn clients_outside_are_told_an_address_that_leads_to_the_pod() {
 
 #[test]
 fn members_leave_before_their_pods_and_no_other_upgrade_waits_for_that() {
-    if tools().is_none() {
-        return;
-    }
     let job = |release: &Release| release.objects().into_iter().find(|object| object.kind() == "Job");
     let release = Release::new("rel");
     let always = release.clone().set(&["scaleDown.hook=always"]);
@@ -159,9 +141,6 @@ fn members_leave_before_their_pods_and_no_other_upgrade_waits_for_that() {
 
 #[test]
 fn the_notes_warn_of_what_is_not_secured() {
-    if tools().is_none() {
-        return;
-    }
     let notes = |release: Release| release.notes().expect("notes");
     let open = notes(Release::new("rel"));
     assert!(open.contains("WARNING: NOT SECURED") && open.contains("tls.existingSecret"), "{open}");

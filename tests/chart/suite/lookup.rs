@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use chart::{Object, Release, tools};
+use chart::{Object, Release};
 use serde_json::{Value, json};
 
 /// Groups of the API, their versions, and the kinds that the chart has of them.
@@ -81,11 +81,9 @@ pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
 
 #[test]
 fn members_are_removed_only_when_pods_will_end() {
-    if tools().is_some() {
-        let jobs = |replicas| {
-            let objects = upgrade(&Release::new("rel"), "rel-quorate", replicas);
-            objects.iter().filter(|object| object.kind() == "Job").count()
-        };
-        assert_eq!([3, 5, 1].map(jobs), [0, 1, 0]);
-    }
+    let jobs = |replicas| {
+        let objects = upgrade(&Release::new("rel"), "rel-quorate", replicas);
+        objects.iter().filter(|object| object.kind() == "Job").count()
+    };
+    assert_eq!([3, 5, 1].map(jobs), [0, 1, 0]);
 }

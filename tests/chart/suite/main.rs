@@ -1,6 +1,7 @@
 //! The chart: what it renders, what it refuses, and how it runs.
 
 mod access;
+mod alerts;
 mod image;
 mod kubernetes;
 mod load;
@@ -9,6 +10,7 @@ mod matrix;
 mod monitoring;
 mod nodes;
 mod pages;
+mod promql;
 mod readme;
 mod refusals;
 mod running;

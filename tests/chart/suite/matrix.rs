@@ -14,7 +14,7 @@ const NAMES: [&str; 4] = ["rel", "n", "on", "1e3"];
 
 #[test]
 fn the_versions_are_the_oldest_and_the_newest() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let chart = std::fs::read_to_string(root().join("helm/quorate/Chart.yaml")).expect("the chart");
     assert!(chart.contains(&format!("kubeVersion: \">={}.0-0\"", VERSIONS[0])), "{chart}");
     let known = std::fs::read_dir(&tools.schemas).expect("schemas").map(|entry| {
@@ -28,7 +28,7 @@ fn the_versions_are_the_oldest_and_the_newest() {
 
 #[test]
 fn helm_finds_nothing_to_complain_about() {
-    let Some(Tools { helm, .. }) = tools() else { return };
+    let Tools { helm, .. } = tools();
     for example in examples() {
         let mut lint = Command::new(helm);
         lint.args(["lint", "--strict", "--quiet"]).arg(root().join("helm/quorate"));
@@ -70,7 +70,7 @@ fn check(tools: &Tools, version: &str) -> usize {
 
 #[test]
 fn kubernetes_takes_every_object() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let counts: Vec<usize> = thread::scope(|scope| {
         let running = VERSIONS.map(|version| scope.spawn(move || check(tools, version)));
         running.map(|one| one.join().expect("a version")).into()
@@ -80,9 +80,6 @@ fn kubernetes_takes_every_object() {
 
 #[test]
 fn every_name_of_a_release_makes_names_of_objects() {
-    if tools().is_none() {
-        return;
-    }
     let longest = "a".repeat(45) + "-1234567";
     for name in ["shop.orders", "0", &longest, "quorate", "my-quorate"] {
         let objects = Release::new(name).set(&["external.type=NodePort"]).objects();
@@ -92,7 +89,7 @@ fn every_name_of_a_release_makes_names_of_objects() {
 
 #[test]
 fn the_schemas_find_what_is_wrong() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let mut schemas = Schemas::of(tools, VERSIONS[2]);
     let mut errors = |text: &str| {
         let objects = Object::read_all(text).expect("objects");

@@ -22,7 +22,7 @@ fn monitored() -> Release {
 
 #[test]
 fn rules_and_dashboards_are_installed_as_they_are() {
-    let Some(tools) = tools() else { return };
+    let tools = tools();
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     for (name, text) in [("rules/example.yaml", RULES), ("dashboards/example.json", DASHBOARD)] {
@@ -47,9 +47,6 @@ fn rules_and_dashboards_are_installed_as_they_are() {
 
 #[test]
 fn a_pod_is_asked_once_at_a_port_that_it_has() {
-    if tools().is_none() {
-        return;
-    }
     let objects = monitored().objects();
     let monitor = only(&objects, "PodMonitor");
     let ports = only(&objects, "StatefulSet").list("/spec/template/spec/containers/0/ports").to_vec();
@@ -61,9 +58,6 @@ fn a_pod_is_asked_once_at_a_port_that_it_has() {
 
 #[test]
 fn prometheus_shows_a_token_if_there_is_one() {
-    if tools().is_none() {
-        return;
-    }
     let endpoint = |release: Release| {
         only(&release.objects(), "PodMonitor").at("/spec/podMetricsEndpoints/0/authorization").clone()
     };

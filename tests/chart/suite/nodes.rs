@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use chart::{Object, Pod, Release, copy_chart, find, only, root, tools};
+use chart::{Object, Pod, Release, copy_chart, find, only, root};
 use serde_json::Value;
 
 fn nodes(release: &Release) -> Object {
@@ -24,9 +24,6 @@ fn settings(objects: &[Object]) -> toml::Table {
 
 #[test]
 fn only_settings_restart_the_nodes() {
-    if tools().is_none() {
-        return;
-    }
     let release = Release::new("rel");
     let before = template(&release);
     let quiet = [
@@ -55,9 +52,6 @@ fn only_settings_restart_the_nodes() {
 /// Kubernetes refuses to change them: a new version of the chart could not be installed over an old one.
 #[test]
 fn a_new_version_of_the_chart_changes_nothing_that_cannot_change() {
-    if tools().is_none() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     let file = dir.path().join("Chart.yaml");
@@ -75,9 +69,6 @@ fn a_new_version_of_the_chart_changes_nothing_that_cannot_change() {
 
 #[test]
 fn nodes_find_each_other_by_names_that_stay() {
-    if tools().is_none() {
-        return;
-    }
     let objects = Release::new("rel").set(&["replicaCount=5"]).namespace("queues").objects();
     let headless = find(&objects, "Service", "rel-quorate-headless");
     assert_eq!((headless.text("/spec/clusterIP"), headless.at("/spec/publishNotReadyAddresses")), {
@@ -104,18 +95,12 @@ fn nodes_find_each_other_by_names_that_stay() {
 
 #[test]
 fn without_forming_new_nodes_only_join() {
-    if tools().is_none() {
-        return;
-    }
     let settings = settings(&Release::new("rel").set(&["bootstrap.enabled=false"]).objects());
     assert!(settings.contains_key("join") && !settings.contains_key("bootstrap"), "{settings}");
 }
 
 #[test]
 fn a_stopping_node_has_the_time_that_it_needs() {
-    if tools().is_none() {
-        return;
-    }
     /// The node itself takes no longer after SIGTERM.
     const DRAIN_SECONDS: i64 = 20;
     let nodes = nodes(&Release::new("rel").set(&["terminationGracePeriodSeconds=30"]));
@@ -125,9 +110,6 @@ fn a_stopping_node_has_the_time_that_it_needs() {
 
 #[test]
 fn one_node_at_a_time_is_taken_down() {
-    if tools().is_none() {
-        return;
-    }
     let objects = Release::new("rel").objects();
     let nodes = only(&objects, "StatefulSet");
     assert_eq!(nodes.number("/spec/updateStrategy/rollingUpdate/maxUnavailable"), 1);
@@ -140,9 +122,6 @@ fn one_node_at_a_time_is_taken_down() {
 
 #[test]
 fn a_hard_spread_never_puts_two_nodes_on_a_host() {
-    if tools().is_none() {
-        return;
-    }
     let affinity = |values: &[&str]| {
         let nodes = nodes(&Release::new("rel").set(values));
         nodes.at("/spec/template/spec/affinity").clone()
@@ -158,9 +137,6 @@ fn a_hard_spread_never_puts_two_nodes_on_a_host() {
 
 #[test]
 fn the_digest_of_an_image_has_priority() {
-    if tools().is_none() {
-        return;
-    }
     let image = |values: &[&str]| {
         nodes(&Release::new("rel").set(values)).text("/spec/template/spec/containers/0/image").to_owned()
     };
@@ -210,9 +186,6 @@ fn the_chart_knows_every_setting_of_the_program() {
     assert!(missing.is_empty(), "add them to `config` in helm/quorate/values.schema.json: {missing:?}");
     let unknown: Vec<&String> = free.keys().filter(|key| !known.contains(key)).collect();
     assert!(unknown.is_empty(), "no settings of the program: {unknown:?}");
-    if tools().is_none() {
-        return;
-    }
     let secured = root().join("helm/quorate/ci/production-values.yaml");
     let settings = settings(&Release::new("rel").values(&secured).set(&["config.rejoin=true"]).objects());
     let wrong: Vec<&String> = settings.keys().filter(|key| !known.contains(key)).collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use chart::{Release, only, root, tools};
+use chart::{Release, only, root};
 
 /// The lines of the blocks of commands.
 fn commands(page: &str) -> Vec<&str> {
@@ -13,9 +13,6 @@ fn commands(page: &str) -> Vec<&str> {
 
 #[test]
 fn commands_for_kubernetes_fit_the_chart() {
-    if tools().is_none() {
-        return;
-    }
     let page = fs::read_to_string(root().join("docs/kubernetes.md")).expect("the page");
     let commands = commands(&page);
     assert!(commands.len() > 20, "the commands are found: {commands:?}");

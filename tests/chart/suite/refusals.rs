@@ -1,6 +1,6 @@
 //! Values that are refused, with a message that names them and helps.
 
-use chart::{Release, tools};
+use chart::Release;
 
 /// A value as `--set` takes it, and words that the message must have.
 const WRONG: [(&str, &[&str]); 41] = [
@@ -49,9 +49,6 @@ const WRONG: [(&str, &[&str]); 41] = [
 
 #[test]
 fn wrong_values_are_refused_with_help() {
-    if tools().is_none() {
-        return;
-    }
     let mut silent = Vec::new();
     for (value, words) in WRONG {
         match Release::new("rel").set(&[value]).text() {
@@ -67,8 +64,5 @@ fn wrong_values_are_refused_with_help() {
 
 #[test]
 fn an_upgrade_may_have_fewer_nodes_than_formed_the_cluster() {
-    if tools().is_none() {
-        return;
-    }
     Release::new("rel").set(&["replicaCount=1"]).upgrade().text().expect("the cluster is there already");
 }

@@ -2,12 +2,15 @@
 //! replication.
 
 mod admin;
+pub mod pipes;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::Stream;
 use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_client::Client;
@@ -20,6 +23,7 @@ use quorate_proto::v1::{publish_request, publish_response, receive_request, rece
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tonic::transport::server::Connected;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
@@ -84,20 +88,26 @@ pub struct Fake {
 
 impl Fake {
     pub async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self::serve(listener.local_addr().unwrap().to_string(), TcpListenerStream::new(listener))
+    }
+
+    fn serve<Io>(address: String, incoming: impl Stream<Item = io::Result<Io>> + Send + 'static) -> Self
+    where
+        Io: quorate_client::Io + Connected,
+    {
         // Whether a span is ever recorded is decided once for the whole process, by the thread that comes to
         // it first. Every thread must say yes then, or the tests that look at spans and logs find none.
         static RECORDED: std::sync::Once = std::sync::Once::new();
         RECORDED
             .call_once(|| tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap());
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
         let fake = Self { state: Arc::default(), resume: Arc::default(), address };
         let server = tonic::transport::Server::builder()
             .add_service(ProducerServer::new(fake.clone()))
             .add_service(ConsumerServer::new(fake.clone()))
             .add_service(QueuesServer::new(fake.clone()))
             .add_service(ClusterServer::new(fake.clone()));
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        tokio::spawn(server.serve_with_incoming(incoming));
         fake
     }
 

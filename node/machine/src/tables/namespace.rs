@@ -83,7 +83,8 @@ pub(crate) struct Namespaces {
     pub floor: Option<Ends>,
 }
 
-/// See [`super::Table::NamespaceTombstone`]: positions, tokens and versions of the KV that are not used again.
+/// See [`super::Table::NamespaceTombstone`]: positions, tokens and versions of the KV that are not used
+/// again.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.

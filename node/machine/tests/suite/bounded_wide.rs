@@ -1,7 +1,7 @@
 //! P12 where it is widest: queues with as many subscriptions as there may be, subscriptions with as many
 //! consumers, transactions that reach as many queues, messages that supersede each other. What an entry
 //! touches has a bound there as well, and what it leaves is done by the ticks after it. `cargo test --release
-//! -p quorate-machine --test suite bounded_wide -- --ignored --nocapture` prints the time of each.
+//! -p quorate-machine --test machine bounded_wide -- --ignored --nocapture` prints the time of each.
 
 use std::time::Duration;
 

@@ -5,42 +5,33 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, panic, process};
 
-use chart::{last_words, program, skip, tools};
+use chart::{last_words, program, tools};
 
 use super::Kubernetes;
 
 /// Names the directory of the test to the process that does the work.
 const DIR: &str = "QUORATE_CHART_DIR";
-/// What is skipped where it cannot be done.
-const TESTED: &str = "the pods of the chart";
 /// What a pod's host has to be able to do.
 const TRIAL: &str = "mount -t tmpfs tmpfs /run && ip netns add trial && ip link add bridge type bridge
     && ip link add host type veth peer name pod netns trial
     && unshare --user --map-user=65532 --map-group=65532 true";
 
-/// Runs the test of this name in a Kubernetes of its own, or says loudly why that is not possible here.
+/// Runs the test of this name in a Kubernetes of its own.
 pub fn kubernetes(test: &str, scenario: impl AsyncFnOnce(Kubernetes)) {
-    let (Some(program), Some(_)) = (program(TESTED), tools()) else {
-        assert!(env::var_os(DIR).is_none(), "what was there outside is there inside");
-        return;
-    };
     if let Some(dir) = env::var_os(DIR) {
-        return work(Path::new(&dir), &program, scenario);
+        return work(Path::new(&dir), &program(), scenario);
     }
     let trial = unshare().args(["sh", "-c", &TRIAL.replace('\n', " ")]).output();
-    let problem = match &trial {
-        Ok(output) if output.status.success() => None,
-        Ok(output) => Some(String::from_utf8_lossy(&output.stderr).into_owned()),
-        Err(error) => Some(error.to_string()),
-    };
-    if let Some(problem) = problem {
-        return skip(TESTED, &format!("there are no namespaces for them (root has some): {problem}"));
-    }
+    assert!(
+        trial.as_ref().is_ok_and(|trial| trial.status.success()),
+        "this test needs root and iproute2: {trial:?}"
+    );
+    tools(); // there is no network inside
     let dir = tempfile::tempdir().expect("a directory");
     let own = env::current_exe().expect("the path of this program");
     let (said, says) = io::pipe().expect("a pipe");
     let mut again = unshare();
-    again.arg(own).args([test, "--exact", "--nocapture"]).env(DIR, dir.path());
+    again.arg(own).args([test, "--exact", "--ignored", "--nocapture"]).env(DIR, dir.path());
     again.stdout(says.try_clone().expect("a second handle")).stderr(says);
     let mut running = again.spawn().expect("the test as a process of its own");
     drop(again); // and with it our end of the pipe

@@ -1,18 +1,18 @@
-//! The floors of the node: who may know whom.
+//! The layers of the node: who may know whom.
 
-use crate::architecture::{Source, assert_none, sources, uses};
+use super::sources::{Source, assert_none, sources, uses};
 
-/// The floors of the node, from the top down: who may know whom.
-const FLOORS: [(&str, &[&str]); 4] = [
+/// The layers of the node, from the top down: who may know whom.
+const LAYERS: [(&str, &[&str]); 4] = [
     ("edge", &["edge", "service"]),
     ("service", &["service", "shards", "cluster"]),
     ("cluster", &["cluster", "shards", "config"]),
     ("shards", &["shards", "clock"]),
 ];
 
-/// What a floor names that is not below it: the first word after each `crate::`.
-fn upward(floor: &str, below: &[&str], sources: &[Source]) -> Vec<String> {
-    let dir = format!("node/src/{floor}/");
+/// What a layer names that is not below it: the first word after each `crate::`.
+fn upward(layer: &str, below: &[&str], sources: &[Source]) -> Vec<String> {
+    let dir = format!("node/src/{layer}/");
     let mut broken = Vec::new();
     for source in sources.iter().filter(|source| source.path.starts_with(&dir)) {
         for (number, line) in source.code() {
@@ -31,13 +31,13 @@ fn upward(floor: &str, below: &[&str], sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn every_floor_of_the_node_knows_only_what_is_below_it() {
+fn every_layer_of_the_node_knows_only_what_is_below_it() {
     let sources = sources();
-    for (floor, below) in FLOORS {
-        let own = sources.iter().filter(|s| s.path.starts_with(&format!("node/src/{floor}/"))).count();
-        assert!(own > 0, "node/src/{floor} is there");
+    for (layer, below) in LAYERS {
+        let own = sources.iter().filter(|s| s.path.starts_with(&format!("node/src/{layer}/"))).count();
+        assert!(own > 0, "node/src/{layer} is there");
         assert_none(
-            &upward(floor, below, &sources),
+            &upward(layer, below, &sources),
             "no arrow goes upward: edge, service, cluster and shards each know what is below them",
         );
     }
@@ -46,8 +46,8 @@ fn every_floor_of_the_node_knows_only_what_is_below_it() {
         "an edge parses and prints: ask the service for the rest",
     );
     let of_protocols = ["tonic", "quorate_proto", "axum", "http::"];
-    for floor in ["node/src/service/", "node/src/shards/", "node/src/cluster/"] {
-        assert_none(&uses_in(floor, &of_protocols), "no protocol is known below the edges: translate there");
+    for layer in ["node/src/service/", "node/src/shards/", "node/src/cluster/"] {
+        assert_none(&uses_in(layer, &of_protocols), "no protocol is known below the edges: translate there");
     }
     let described = sources.iter().find(|s| s.path == "node/src/edge/grpc/status.rs").expect("the statuses");
     let catching: Vec<&str> =
@@ -63,5 +63,5 @@ fn uses_in(dir: &str, words: &[&str]) -> Vec<String> {
 #[test]
 fn these_rules_can_fail() {
     assert!(!uses_in("node/src/edge/", &["tonic"]).is_empty(), "an edge knows its protocol");
-    assert!(!upward("service", &["service"], &sources()).is_empty(), "a floor that knows less is seen");
+    assert!(!upward("service", &["service"], &sources()).is_empty(), "a layer that knows less is seen");
 }

@@ -1,102 +1,15 @@
-//! The rules of the house, checked where no lint can: who may depend on what, and how big things may get.
-//!
-//! A failure says what to do. A rule that is wrong is changed here, in the open, with its reason.
+//! Rules on determinism, size and simulation hooks. A failure says what to do.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
-use crate::dependencies::{dependencies, members};
+use super::dependencies::{dependencies, members};
+use super::sources::{Source, assert_none, has_word, sources, uses};
+use crate::run::root;
 
 const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 const COMMENT_COLUMNS_MAX: usize = 110;
-
-/// The root of the workspace.
-pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is node/cli").to_owned()
-}
-
-/// A source file: where it is, from the root, and its lines.
-pub struct Source {
-    pub path: String,
-    text: String,
-}
-
-impl Source {
-    /// Without what is only compiled for tests: in this house a `tests` module ends its file.
-    pub fn product(&self) -> &str {
-        match self.text.find("#[cfg(test)]\nmod tests {") {
-            Some(end) => &self.text[..end],
-            None => &self.text,
-        }
-    }
-
-    pub fn is_test(&self) -> bool {
-        let name = self.path.rsplit('/').next().unwrap_or_default();
-        let in_tests = self.path.split('/').any(|part| part == "tests");
-        in_tests || name == "tests.rs" || name.ends_with("_test.rs") || name.ends_with("_tests.rs")
-    }
-
-    /// Lines of code, with their numbers: comments do not count as uses.
-    pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.product().lines().enumerate().map(|(index, line)| (index + 1, line));
-        lines.map(|(number, line)| (number, line.split("//").next().unwrap_or_default()))
-    }
-}
-
-/// Every Rust file of the workspace.
-pub fn sources() -> Vec<Source> {
-    let root = root();
-    let mut found = Vec::new();
-    for member in ["proto", "node", "client", "sim", "tests"] {
-        collect(&root, &root.join(member), &mut found);
-    }
-    assert!(found.len() > 100, "the sources are found: {}", found.len());
-    found.sort_by(|a, b| a.path.cmp(&b.path));
-    found
-}
-
-fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
-    for entry in entries {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() && !path.ends_with("target") && !path.ends_with("proto/generated") {
-            collect(root, &path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = fs::read_to_string(&path).expect("a source file");
-            let path = path.strip_prefix(root).expect("below the root").to_string_lossy().into_owned();
-            found.push(Source { path, text });
-        }
-    }
-}
-
-/// Fails with every place that breaks a rule, and what to do about it.
-#[track_caller]
-pub fn assert_none(broken: &[String], what_to_do: &str) {
-    assert!(broken.is_empty(), "{what_to_do}\n  {}", broken.join("\n  "));
-}
-
-/// Places outside `allowed` where a line of code has one of these words.
-pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
-    let mut places = Vec::new();
-    for source in sources().iter().filter(|s| !s.is_test()) {
-        if allowed.iter().any(|path| source.path.starts_with(path)) {
-            continue;
-        }
-        for (number, line) in source.code().filter(|(_, line)| words.iter().any(|word| has_word(line, word)))
-        {
-            places.push(format!("{}:{number}: {}", source.path, line.trim()));
-        }
-    }
-    places
-}
-
-/// Whether a word stands in a line and is not the end of a longer one.
-fn has_word(line: &str, word: &str) -> bool {
-    let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
-    line.match_indices(word).any(|(at, _)| !line[..at].ends_with(part_of_name))
-}
 
 #[test]
 fn the_machine_reaches_nothing_that_is_not_deterministic() {
@@ -263,7 +176,7 @@ fn only_the_translators_see_both_sides_of_the_wire() {
             &["quorate_proto"],
             &[
                 "proto/",
-                // Nothing of it is shown: facade.rs sees to that.
+                // Nothing of it is shown: client_layers.rs sees to that.
                 "client/src/",
                 "node/raft/",
                 "node/src/edge/grpc/",
@@ -298,7 +211,7 @@ fn only_the_translators_see_both_sides_of_the_wire() {
                 "sim/src/disk/medium.rs",
             ],
         ),
-        "only node/storage/src/map.rs may be unsafe, where LMDB's map is opened, and stretch.rs beside it",
+        "only node/storage/src/map.rs may be unsafe, where LMDB's map is opened, and preallocate.rs beside it",
     );
 }
 
@@ -372,7 +285,7 @@ fn nothing_is_left_undone() {
     let marks = ["FIX", "TO", "XX"].iter().zip(["ME", "DO", "X"]).map(|(a, b)| format!("{a}{b}"));
     let words: Vec<String> = words.into_iter().chain(marks).collect();
     let mut broken = Vec::new();
-    for source in sources().iter().filter(|source| source.path != "tests/blackbox/architecture.rs") {
+    for source in sources().iter().filter(|source| source.path != "tests/xtask/src/tidy/rules.rs") {
         for (index, line) in source.text.lines().enumerate() {
             if words.iter().any(|word| has_word(line, word)) {
                 broken.push(format!("{}:{}: {}", source.path, index + 1, line.trim()));
@@ -385,17 +298,15 @@ fn nothing_is_left_undone() {
 /// What ARCHITECTURE.md points to, above all the tests that guard the invariants, is there.
 #[test]
 fn the_architecture_page_names_files_that_exist() {
-    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("an ARCHITECTURE.md at the root");
+    let read = |page| fs::read_to_string(root().join(page)).expect(page);
+    let page = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/internals/invariants.md"].map(read).concat();
     let named = page.split('`').skip(1).step_by(2).filter(|name| !name.contains([' ', '*', ':', '<']));
     let rooted = |name: &&str| {
         ["node/", "client/", "proto/", "tests/", "docs/", "sim/"].iter().any(|top| name.starts_with(top))
     };
     let missing: Vec<String> =
         named.filter(rooted).filter(|name| !root().join(name).exists()).map(str::to_owned).collect();
-    assert_none(
-        &missing,
-        "ARCHITECTURE.md names what is not there: correct the page, or bring the file back",
-    );
+    assert_none(&missing, "a contributor page names a file that does not exist");
 }
 
 #[test]

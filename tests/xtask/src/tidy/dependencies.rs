@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use crate::architecture::{assert_none, root, uses};
+use super::sources::{assert_none, uses};
+use crate::run::root;
 
 /// Names in the `[dependencies]` of a member.
 pub fn dependencies(member: &str) -> BTreeSet<String> {
@@ -55,6 +56,23 @@ fn layers_know_only_what_is_below_them() {
         .filter(|member| member != "node/storage" && dependencies(member).contains("heed"))
         .collect();
     assert_none(&lmdb, "only node/storage knows LMDB: give its face what is missing");
+}
+
+#[test]
+fn dependencies_point_down_the_folders() {
+    let layer =
+        |path: &str| ["proto", "client", "node", "tests"].iter().position(|top| path.starts_with(top));
+    let manifest = table_of("Cargo.toml");
+    let path_of = |name: &str| manifest["workspace"]["dependencies"].get(name)?.get("path")?.as_str();
+    let mut upward = Vec::new();
+    for member in members() {
+        for path in dependencies(&member).iter().filter_map(|name| path_of(name)) {
+            if layer(path).is_none() || layer(path) > layer(&member) {
+                upward.push(format!("{member} depends on {path}"));
+            }
+        }
+    }
+    assert_none(&upward, "dependencies run one way: proto <- client <- node <- sim, tests, bench");
 }
 
 #[test]

@@ -1,16 +1,14 @@
 //! The alerts of the chart, their pages and its dashboards: whatever they name exists, and each alert fires
 //! and ends.
 //!
-//! `promtool` evaluates the expressions on series that are made up; in `tests/alerts` each alert fires in a
-//! running cluster. It is part of Prometheus (`apt-get install prometheus`); without it, only names are
-//! compared, and the tests report that.
+//! `promtool` evaluates the expressions on synthetic series; `alerts/` fires each alert in a running cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use chart::{Object, root, skip};
+use chart::{Object, root};
 use serde_json::{Value, json};
 
 const RULES: &str = "helm/quorate/rules/quorate.yaml";
@@ -295,19 +293,16 @@ fn dashboards_fit_into_any_grafana() {
     assert_eq!(ids.len(), 4);
 }
 
-/// Runs `promtool test rules`, if there is one.
+/// Runs `promtool test rules`.
 fn promtool(tests: &Value) {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tests.json"); // which is YAML, too
     let all = json!({ "rule_files": [root().join(RULES)], "evaluation_interval": "1m", "tests": tests });
     fs::write(&file, all.to_string()).expect("a file");
-    match Command::new("promtool").args(["test", "rules"]).arg(&file).output() {
-        Ok(ran) => {
-            let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
-            assert!(ran.status.success(), "{said}");
-        }
-        Err(error) => skip("expressions of alerts and dashboards", &format!("there is no promtool: {error}")),
-    }
+    let ran = Command::new("promtool").args(["test", "rules"]).arg(&file).output();
+    let ran = ran.expect("this test needs promtool, from the Debian package prometheus");
+    let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.success(), "{said}");
 }
 
 /// `n1 metric a=b` as Prometheus writes it.
@@ -349,6 +344,7 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
 
 /// Each case is a cluster of its own. Prometheus watches many at once: the few long ones, and the others.
 #[test]
+#[ignore = "full tier: needs promtool"]
 fn each_alert_fires_and_ends() {
     let mut tests = [(); 2].map(|()| (Vec::new(), Vec::new()));
     for (index, case) in CASES.iter().enumerate() {
@@ -373,6 +369,7 @@ fn each_alert_fires_and_ends() {
 
 /// On two nodes that report every metric, each query finds something.
 #[test]
+#[ignore = "full tier: needs promtool"]
 fn every_query_of_a_dashboard_has_a_result() {
     let mut input = vec![json!({
         "series": "ALERTS{alertname=\"QuorateExample\",alertstate=\"firing\",job=\"quorate\"}", "values": "1x10"

@@ -1,10 +1,8 @@
 //! Disks as the cluster sees them: on three real replicas, one or more of whose disks hang or are full.
 
-mod cluster;
-
 use std::time::Duration;
 
-use cluster::{Node, RESERVE, ROOMY, cluster, leader, settings, until};
+use crate::cluster::{Node, RESERVE, ROOMY, cluster, leader, settings, until};
 use quorate_raft::NotDone;
 use tokio::time::Instant;
 

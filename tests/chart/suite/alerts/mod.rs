@@ -3,7 +3,7 @@
 //!
 //! There are three clusters, since much can happen at once: `members`, `room` and `queues`. Only the times of
 //! the rules are shorter, by one factor (`rules`). An alert of the file that no cluster brings about fails
-//! the test. What must not fire is in `tests/monitoring.rs`, on series that are made up.
+//! the test. What must not fire is in `promql.rs`, on series that are made up.
 
 mod cluster;
 mod machine;
@@ -17,14 +17,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, thread};
 
-use chart::{last_words, program, skip};
+use chart::{last_words, program};
 use serde_json::json;
 use tempfile::TempDir;
 
 use prometheus::Prometheus;
-
-/// What is skipped where it cannot be done.
-const TESTED: &str = "alerts of a running cluster";
 
 /// For all files of the test. Shows the logs if it fails.
 struct Files(TempDir);
@@ -53,11 +50,10 @@ fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: needs Prometheus"]
 async fn every_alert_fires_in_a_running_cluster_and_ends() {
-    let Some(program) = program(TESTED) else { return };
-    if let Err(error) = Command::new("prometheus").arg("--version").output() {
-        return skip(TESTED, &format!("there is no prometheus: {error}"));
-    }
+    let program = program();
+    Command::new("prometheus").arg("--version").output().expect("this test needs prometheus");
     let files = Files(tempfile::tempdir().expect("a directory"));
     let dir = files.0.path();
     fs::create_dir(dir.join("logs")).expect("a directory");

@@ -17,6 +17,6 @@ async fn the_tour_is_as_the_readme_shows_it() {
     let done = tour.env("QUORATE_ENDPOINT", cluster.endpoints().join(",")).output().unwrap();
     let (shown, errors) = (String::from_utf8(done.stdout).unwrap(), String::from_utf8(done.stderr).unwrap());
     assert!(done.status.success(), "{shown}{errors}");
-    let (_, after) = include_str!("../README.md").split_once("```text\n").unwrap();
+    let (_, after) = include_str!("../../README.md").split_once("```text\n").unwrap();
     assert_eq!(lines(&shown), lines(after.split_once("```").unwrap().0));
 }

@@ -1,9 +1,9 @@
 //! The client's crate: what it shows is its own, and nothing in it knows what is above.
 
-use crate::architecture::{Source, assert_none, sources};
+use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const FLOORS: [&str; 38] = [
+const LAYERS: [&str; 38] = [
     "random",
     "error",
     "codec",
@@ -54,9 +54,9 @@ fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
 }
 
 /// What a module names that does not come before it.
-fn upward(module: &str, source: &Source, floors: &[&str]) -> Vec<String> {
-    let Some(floor) = floors.iter().position(|known| *known == module) else {
-        return vec![format!("{}: give {module} its place among the floors", source.path)];
+fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
+    let Some(layer) = layers.iter().position(|known| *known == module) else {
+        return vec![format!("{}: give {module} its place among the layers", source.path)];
     };
     let mut broken = Vec::new();
     for (number, line) in source.code() {
@@ -64,7 +64,7 @@ fn upward(module: &str, source: &Source, floors: &[&str]) -> Vec<String> {
             .split("crate::")
             .skip(1)
             .map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default());
-        let above = named.filter(|name| *name != module && !floors[..floor].contains(name));
+        let above = named.filter(|name| *name != module && !layers[..layer].contains(name));
         broken.extend(above.map(|name| format!("{}:{number}: {name:?}", source.path)));
     }
     broken
@@ -74,10 +74,10 @@ fn upward(module: &str, source: &Source, floors: &[&str]) -> Vec<String> {
 fn no_module_of_the_client_knows_what_is_above_it() {
     let sources = sources();
     let broken: Vec<String> =
-        of_the_client(&sources).flat_map(|(module, source)| upward(module, source, &FLOORS)).collect();
+        of_the_client(&sources).flat_map(|(module, source)| upward(module, source, &LAYERS)).collect();
     assert_none(
         &broken,
-        "no circle in the client: handles hold the core, and only the facade (client.rs, queue.rs) makes them",
+        "no cycle in the client: handles hold the core, and only the facade (client.rs, queue.rs) makes them",
     );
 }
 

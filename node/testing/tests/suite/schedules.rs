@@ -67,3 +67,26 @@ async fn a_queue_that_is_not_there_yet_gets_its_message_when_it_is() {
     past(&client, "early", SystemTime::now() + DAY).await;
     assert_eq!(published(&client, "later").await, 1);
 }
+
+#[tokio::test]
+async fn each_time_has_one_message_across_leaders_and_none_after_deletion() {
+    let cluster = TestCluster::of(3).await;
+    let client = cluster.client();
+    client.queues().create("q", QueueSettings::default()).await.unwrap();
+    let (schedules, queue, yearly) =
+        (client.schedules(), client.queue::<String>("q"), Cron::new("0 0 1 1 *"));
+    for years in 1..=3 {
+        // A program that restarts puts its schedule again, which changes nothing.
+        let next = schedules.put("report", &yearly, &queue, "x").await.unwrap().next.unwrap();
+        cluster.advance(next.duration_since(cluster.now()).unwrap() + DAY).await;
+        past(&client, "report", next).await;
+        client.cluster().transfer_leader(None).await.unwrap();
+        assert_eq!(published(&client, "q").await, years);
+    }
+    schedules.delete("report").await.unwrap();
+    client.queues().create("other", QueueSettings::default()).await.unwrap();
+    let other = schedules.put("witness", &yearly, &client.queue::<String>("other"), "x").await.unwrap();
+    cluster.advance(366 * DAY).await;
+    past(&client, "witness", other.next.unwrap()).await;
+    assert_eq!(published(&client, "q").await, 3);
+}

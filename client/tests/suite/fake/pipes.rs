@@ -1,0 +1,39 @@
+//! Fakes behind in-memory connections, so that a test can run on paused time.
+
+use std::io;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use quorate_client::{BoxedIo, Client, Connector};
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::Fake;
+
+/// The port is the index of the fake, plus one.
+struct Pipes(Vec<mpsc::Sender<DuplexStream>>);
+
+impl Connector for Pipes {
+    fn connect(&self, _: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        let listener = self.0[usize::from(port) - 1].clone();
+        Box::pin(async move {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            listener.send(far).await.map_err(io::Error::other)?;
+            Ok(Box::new(near) as BoxedIo)
+        })
+    }
+}
+
+/// Starts `N` fakes, and a client that knows them in this order.
+pub fn in_memory<const N: usize>(timeout: Duration) -> ([Fake; N], Client) {
+    let mut pipes = Pipes(Vec::new());
+    let fakes = std::array::from_fn(|index| {
+        let (connect, accept) = mpsc::channel(8);
+        pipes.0.push(connect);
+        Fake::serve(format!("fake:{}", index + 1), ReceiverStream::new(accept).map(Ok))
+    });
+    let endpoints = fakes.each_ref().map(|fake| format!("http://{}", fake.address));
+    (fakes, Client::builder().endpoints(endpoints).connector(pipes).timeout(timeout).build().unwrap())
+}

@@ -1,0 +1,5 @@
+//! Tests of the example workflow.
+
+mod handlers;
+mod tour;
+mod whole;

@@ -1,0 +1,5 @@
+//! Replicas on real storage.
+
+mod cluster;
+mod storage;
+mod voters;

@@ -1,0 +1,5 @@
+//! Tests that use [`quorate_testing::TestCluster`].
+
+mod cluster;
+mod reservation;
+mod schedules;

@@ -1,0 +1,65 @@
+//! Runs simulations in child processes. A simulation follows from its seed only if it is the first thing in
+//! its process that draws randomness.
+
+use std::path::Path;
+use std::process::{Command, ExitCode, Output};
+
+use libtest_mimic::Trial;
+
+/// Names the scenario that this program is to run instead of the tests.
+const SCENARIO: &str = "QUORATE_SIM_SCENARIO";
+
+pub fn scenario() -> Option<String> {
+    std::env::var(SCENARIO).ok()
+}
+
+/// Runs a scenario in this process, and prints its result.
+pub fn conclude(run: impl FnOnce(&Path) -> Result<String, String>) -> ExitCode {
+    let dir = tempfile::tempdir().expect("a directory for the disks");
+    let result = run(dir.path());
+    let (Ok(text) | Err(text)) = &result;
+    println!("{text}");
+    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs a scenario that must pass in a child process, and returns its output.
+pub fn run_scenario(scenario: &str) -> String {
+    let program = std::env::current_exe().expect("this program has a path");
+    let output = Command::new(program).env(SCENARIO, scenario).output().expect("it runs");
+    assert!(output.status.success(), "{SCENARIO}='{scenario}' {}: {}", output.status, text(&output));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Runs `quorate-sim` with these space-separated arguments.
+pub fn sim(args: &str) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_quorate-sim")).args(args.split(' ')).output().expect("quorate-sim runs")
+}
+
+/// The same for a run that must succeed; returns its output.
+pub fn sim_ok(args: &str) -> String {
+    let output = sim(args);
+    assert!(output.status.success(), "quorate-sim {args}: {}", text(&output));
+    text(&output)
+}
+
+pub fn text(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// A test that fails by panicking.
+pub fn test<T>(name: impl AsRef<str>, run: impl FnOnce() -> T + Send + 'static) -> Trial {
+    Trial::test(name.as_ref().replace([' ', '-'], "_"), || {
+        run();
+        Ok(())
+    })
+}
+
+/// A test of the full tier.
+pub fn slow_test<T>(name: impl AsRef<str>, run: impl FnOnce() -> T + Send + 'static) -> Trial {
+    test(name, run).with_ignored_flag(true)
+}
+
+/// The words of each line of a list in `sim/`, without its comments.
+pub fn listed(list: &'static str) -> impl Iterator<Item = Vec<&'static str>> {
+    list.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(' ').collect())
+}

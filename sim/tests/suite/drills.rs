@@ -1,0 +1,41 @@
+//! Each drill is clean, and catches the bugs that are planted in its mechanism.
+
+use libtest_mimic::Trial;
+
+use crate::child::{sim, sim_ok, slow_test, test};
+
+pub const DRILLS: [(&str, &[&str]); 11] = [
+    ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
+    ("backups", &["last-backup-ignored"]),
+    ("recover", &["lost-numbers-reused"]),
+    ("founder", &["member-says-new"]),
+    ("failover", &["refusal-ignored"]),
+    ("compact", &["compaction-forgets-log", "compaction-without-sync"]),
+    ("drain", &["drain-ignored"]),
+    ("relocate", &["new-address-ignored"]),
+    ("upgrade", &["raised-too-early"]),
+    ("clock", &["own-clock-believed"]),
+    ("snapshot", &["snapshot-begins-again"]),
+];
+
+pub fn tests() -> Vec<Trial> {
+    let mut tests = vec![slow_test("drills::year", || sim_ok("drill year --seed 7 --days 60"))];
+    for (drill, bugs) in DRILLS {
+        tests.push(test(format!("drills::{drill}"), move || sim_ok(&format!("drill {drill} --seed 0"))));
+        tests.push(slow_test(format!("drills::{drill}_catches_its_bugs"), move || catches(drill, bugs)));
+    }
+    tests
+}
+
+fn catches(drill: &str, bugs: &[&str]) {
+    let mut uncaught = bugs.to_vec();
+    for seed in 0..4 {
+        let args = format!("drill {drill} --seed {seed}");
+        sim_ok(&args);
+        uncaught.retain(|bug| matches!(sim(&format!("{args} --plant {bug}")).status.code(), Some(0 | 2)));
+        if uncaught.is_empty() {
+            return;
+        }
+    }
+    panic!("{drill} does not catch {uncaught:?}");
+}

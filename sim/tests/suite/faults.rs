@@ -1,0 +1,125 @@
+//! Directed fault scenarios, each without and with the bug that it is there to catch, and short random plans.
+
+use std::path::Path;
+
+use libtest_mimic::Trial;
+use quorate_sim::disk::oracle;
+use quorate_sim::faults::reuse::{Lost, Start};
+use quorate_sim::faults::spared::Spared;
+
+use crate::child::{run_scenario, test};
+
+/// The bugs that the scenarios ending in `planted` catch.
+pub const DIRECTED_BUGS: [&str; 11] = [
+    "digests-not-compared",
+    "stalled-leader-stays",
+    "blocked-leader-stays",
+    "laggard-holds-log",
+    "full-follower-fed",
+    "room-of-followers-ignored",
+    "full-follower-hurries",
+    "full-follower-preferred",
+    "full-follower-forgotten",
+    "continuation-ignored",
+    "former-use-stays",
+];
+
+pub fn tests() -> Vec<Trial> {
+    let mut names = ["oracle", "unanswered", "divergence leader"].map(String::from).to_vec();
+    for name in [
+        "divergence follower",
+        "disk leader-hangs",
+        "disk leader-blocked",
+        "disk follower-hangs",
+        "disk follower-full",
+        "disk followers-full",
+        "spared behind",
+        "spared needed",
+        "spared new-leader",
+        "reuse erase",
+        "reuse summary",
+    ] {
+        names.extend([name.to_owned(), format!("{name} planted")]);
+    }
+    names.extend((0..20).map(|seed| format!("plan {seed}")));
+    names.into_iter().map(|name| test(format!("faults::{name}"), move || run_scenario(&name))).collect()
+}
+
+pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {
+    match words {
+        ["oracle"] => disks_match_the_oracle(dir),
+        ["unanswered"] => unanswered(dir),
+        ["divergence", how @ ..] => divergence(how, dir),
+        ["disk", how @ ..] => disk_fault(how, dir),
+        ["spared", how @ ..] => spared(how, dir),
+        ["reuse", how @ ..] => reuse(how, dir),
+        ["plan", seed] => {
+            quorate_sim::faults::smoke::run(seed.parse().expect("a seed"), 20, &Default::default(), dir)
+        }
+        _ => Err(format!("unknown scenario {words:?}")),
+    }
+}
+
+/// The simulated disk against a naive one, on real files.
+fn disks_match_the_oracle(dir: &Path) -> Result<String, String> {
+    quorate_sim::interpose::arm(1).expect("this program defines the symbols");
+    let operations = (0..600).map(|seed| oracle::against_naive(seed, dir)).sum::<Result<u64, _>>()?;
+    oracle::failures(dir)?;
+    Ok(format!("the disks agree after {operations} operations"))
+}
+
+fn unanswered(dir: &Path) -> Result<String, String> {
+    let (there, gone) = quorate_sim::faults::unanswered::run(dir)?;
+    match there > 0 && gone > 0 {
+        true => Ok(format!("nobody was answered; {there} queues were there afterwards, {gone} were not")),
+        false => Err(format!("{there} queues were committed without an answer, {gone} were not committed")),
+    }
+}
+
+/// Who goes astray, the leader or a follower; and whether anybody looks.
+fn divergence(how: &[&str], dir: &Path) -> Result<String, String> {
+    let leads = how.contains(&"leader");
+    let planted = how.contains(&"planted");
+    match quorate_sim::faults::divergence::run(leads, planted, dir) {
+        done if !planted => done,
+        Err(why) if why.contains("it is stopped") => Ok("nobody looked, and nobody was stopped".into()),
+        done => Err(format!("somebody looked: {done:?}")),
+    }
+}
+
+/// Which disk is ill; and whether nothing is done about it.
+fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
+    let ill = how.first().and_then(|name| quorate_sim::faults::disk_faults::Ill::named(name));
+    let planted = how.contains(&"planted");
+    fails_if_planted(quorate_sim::faults::disk_faults::run(ill.ok_or("which disk?")?, planted, dir), planted)
+}
+
+/// What happens to the follower; and whether nothing is done about it.
+fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
+    let spared = match how.first().copied() {
+        Some("behind") => Spared::Behind,
+        Some("needed") => Spared::Needed,
+        _ => Spared::NewLeader,
+    };
+    let planted = how.contains(&"planted");
+    fails_if_planted(quorate_sim::faults::spared::run(spared, planted, dir), planted)
+}
+
+fn fails_if_planted(result: Result<String, String>, planted: bool) -> Result<String, String> {
+    match result {
+        done if !planted => done,
+        Err(why) => Ok(format!("nothing was done, and {why}")),
+        Ok(done) => Err(format!("nothing was done, and all was well: {done}")),
+    }
+}
+
+/// Which write is lost besides the first batch; and whether the log lacks its means against that.
+fn reuse(how: &[&str], dir: &Path) -> Result<String, String> {
+    let lost = if how.contains(&"erase") { Lost::Erase } else { Lost::Summary };
+    let planted = how.contains(&"planted");
+    match (quorate_sim::faults::reuse::run(lost, planted, dir)?, planted) {
+        (Start::Refused, false) => Ok("the node has found the damage".into()),
+        (Start::Shorter, true) => Ok("the node has started without records that it had".into()),
+        (start, _) => Err(format!("its start: {start:?}")),
+    }
+}

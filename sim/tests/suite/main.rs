@@ -1,0 +1,29 @@
+//! The simulator's tests. Each seed, drill and planted bug is a test of its own; the ignored ones run in
+//! `cargo xtask full`.
+
+mod child;
+mod commands;
+mod drills;
+mod faults;
+mod mutants;
+mod workers;
+mod workload;
+
+use std::process::ExitCode;
+
+quorate_sim::interpose!();
+
+fn main() -> ExitCode {
+    if let Some(scenario) = child::scenario() {
+        let words: Vec<&str> = scenario.split(' ').collect();
+        return child::conclude(|dir| match words[..] {
+            ["workload", seed] => workload::run(seed, dir),
+            ["worker", case] => workers::run(case),
+            _ => faults::run(&words, dir),
+        });
+    }
+    let tests =
+        [commands::tests, drills::tests, faults::tests, mutants::tests, workers::tests, workload::tests];
+    let tests = tests.into_iter().flat_map(|tests| tests()).collect();
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), tests).exit_code()
+}

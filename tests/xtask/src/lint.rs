@@ -1,0 +1,40 @@
+//! Formatting, Clippy, rustdoc and licences.
+
+use crate::run::{PRODUCT, SIMULATOR, cargo, step};
+
+const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
+/// Warnings are errors. Pages may link to private items, except the client's, whose crate denies that itself.
+const RUSTDOC: &str = r#"build.rustdocflags=["-D","warnings","-A","rustdoc::private_intra_doc_links"]"#;
+
+fn each_workspace(args: &str, more: &[&str]) -> bool {
+    WORKSPACES.iter().all(|manifest| cargo(&format!("{args} --manifest-path {manifest}"), more))
+}
+
+pub fn format() -> bool {
+    step("formatting", || each_workspace("fmt --all", &["--", "--check"]))
+}
+
+/// What CI checks before the tests.
+pub fn lint() -> bool {
+    format()
+        && step("Clippy", || {
+            each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"])
+        })
+        && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
+}
+
+/// What the full tier checks besides.
+pub fn everything_else() -> bool {
+    // Of the whole workspace, so that dependencies keep their features and are not built again.
+    let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
+    let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
+    step("client-only build", || cargo(client_only, &[]))
+        && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))
+        // Advisories need a database that not every machine can reach.
+        && step("licences and bans", || each_workspace("deny", &["check", "bans", "licenses", "sources"]))
+}
+
+pub fn fix() -> bool {
+    each_workspace("fmt --all", &[])
+        && each_workspace("clippy --fix --allow-dirty --workspace --all-targets", &[])
+}

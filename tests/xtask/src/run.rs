@@ -1,0 +1,52 @@
+//! Runs programs in the root of the repository.
+
+use std::path::Path;
+use std::process::Command;
+
+/// The product, and the simulator with its own build of it.
+pub const PRODUCT: &str = "Cargo.toml";
+pub const SIMULATOR: &str = "sim/Cargo.toml";
+
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/xtask is two below the root")
+}
+
+/// Runs one step under a heading, and prints how long it took.
+pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
+    println!("== {name}");
+    #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
+    let began = std::time::Instant::now();
+    let done = work();
+    println!("== {name}: {} after {} s", if done { "done" } else { "FAILED" }, began.elapsed().as_secs());
+    done
+}
+
+/// Runs cargo with these space-separated arguments, and then `more`.
+pub fn cargo(args: &str, more: &[&str]) -> bool {
+    run(command("cargo").args(args.split(' ')).args(more))
+}
+
+pub fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.current_dir(root());
+    // `cargo run` sets these for xtask. Build scripts that watch them would run again in the inner cargo.
+    let is_own = |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(is_own) {
+        command.env_remove(name);
+    }
+    command
+}
+
+pub fn run(command: &mut Command) -> bool {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    println!("$ {}", words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" "));
+    let status = command.status();
+    status
+        .map_err(|e| eprintln!("cannot run {}: {e}", command.get_program().display()))
+        .is_ok_and(|s| s.success())
+}
+
+/// Whether a shell command succeeds. It prints nothing.
+pub fn succeeds(script: &str) -> bool {
+    command("sh").args(["-c", script]).output().is_ok_and(|output| output.status.success())
+}

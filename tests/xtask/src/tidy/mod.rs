@@ -1,0 +1,9 @@
+//! Source rules that no lint can check: `cargo xtask tidy`. They read files only, so they need no build of
+//! the product.
+
+mod client_layers;
+mod dependencies;
+mod node_layers;
+mod rpcs;
+mod rules;
+mod sources;

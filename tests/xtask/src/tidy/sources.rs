@@ -1,0 +1,87 @@
+//! Reads the Rust sources for the rules.
+
+use std::fs;
+use std::path::Path;
+
+use crate::run::root;
+
+/// A source file: where it is, from the root, and its lines.
+pub struct Source {
+    pub path: String,
+    pub text: String,
+}
+
+impl Source {
+    /// Without what is only compiled for tests: by convention a `tests` module ends its file.
+    pub fn product(&self) -> &str {
+        match self.text.find("#[cfg(test)]\nmod tests {") {
+            Some(end) => &self.text[..end],
+            None => &self.text,
+        }
+    }
+
+    pub fn is_test(&self) -> bool {
+        let name = self.path.rsplit('/').next().unwrap_or_default();
+        let in_tests = self.path.split('/').any(|part| part == "tests");
+        in_tests || name == "tests.rs" || name.ends_with("_test.rs") || name.ends_with("_tests.rs")
+    }
+
+    /// Lines of code, with their numbers: comments do not count as uses.
+    pub fn code(&self) -> impl Iterator<Item = (usize, &str)> {
+        let lines = self.product().lines().enumerate().map(|(index, line)| (index + 1, line));
+        lines.map(|(number, line)| (number, line.split("//").next().unwrap_or_default()))
+    }
+}
+
+/// Every Rust file of the workspace.
+pub fn sources() -> Vec<Source> {
+    let root = root();
+    let mut found = Vec::new();
+    for member in ["proto", "node", "client", "sim", "tests"] {
+        collect(root, &root.join(member), &mut found);
+    }
+    assert!(found.len() > 100, "the sources are found: {}", found.len());
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    found
+}
+
+fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
+    let Ok(entries) = fs::read_dir(dir) else { return };
+    for entry in entries {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() && !path.ends_with("target") && !path.ends_with("proto/generated") {
+            collect(root, &path, found);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).expect("a source file");
+            let path = path.strip_prefix(root).expect("below the root").to_string_lossy().into_owned();
+            found.push(Source { path, text });
+        }
+    }
+}
+
+/// Fails with every place that breaks a rule, and what to do about it.
+#[track_caller]
+pub fn assert_none(broken: &[String], what_to_do: &str) {
+    assert!(broken.is_empty(), "{what_to_do}\n  {}", broken.join("\n  "));
+}
+
+/// Places outside `allowed` where a line of code has one of these words.
+pub fn uses(words: &[&str], allowed: &[&str]) -> Vec<String> {
+    let mut places = Vec::new();
+    for source in sources().iter().filter(|s| !s.is_test()) {
+        if allowed.iter().any(|path| source.path.starts_with(path)) {
+            continue;
+        }
+        for (number, line) in source.code().filter(|(_, line)| words.iter().any(|word| has_word(line, word)))
+        {
+            places.push(format!("{}:{number}: {}", source.path, line.trim()));
+        }
+    }
+    places
+}
+
+/// Whether a word stands in a line and is not the end of a longer one.
+pub fn has_word(line: &str, word: &str) -> bool {
+    let part_of_name = |c: char| c.is_alphanumeric() || c == '_';
+    line.match_indices(word).any(|(at, _)| !line[..at].ends_with(part_of_name))
+}

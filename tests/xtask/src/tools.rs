@@ -1,0 +1,34 @@
+//! Installs the programs that the full tier needs, or names those that are missing.
+
+use crate::run::{cargo, command, run, succeeds};
+
+/// A Debian package, and a shell test for it.
+const PACKAGES: [(&str, &str); 6] = [
+    ("bubblewrap", "command -v bwrap"),
+    ("curl", "command -v curl"),
+    ("g++", "command -v c++"),
+    ("iproute2", "command -v ip"),
+    ("postgresql", "ls /usr/lib/postgresql/*/bin/postgres"),
+    ("prometheus", "command -v prometheus && command -v promtool"),
+];
+
+fn missing() -> Vec<&'static str> {
+    PACKAGES.iter().filter(|(_, test)| !succeeds(test)).map(|(package, _)| *package).collect()
+}
+
+pub fn install() -> bool {
+    if !succeeds("test $(id -u) = 0") {
+        eprintln!("the full tier needs root: it mounts file systems and creates network namespaces");
+        return false;
+    }
+    if !missing().is_empty() && succeeds("command -v apt-get") && run(command("apt-get").arg("update")) {
+        let mut install = command("apt-get");
+        install.env("DEBIAN_FRONTEND", "noninteractive");
+        run(install.args(["install", "--yes", "--no-install-recommends"]).args(missing()));
+    }
+    if !missing().is_empty() {
+        eprintln!("the full tier needs these Debian packages, or their programs: {}", missing().join(" "));
+        return false;
+    }
+    succeeds("cargo deny --version") || cargo("install --locked --debug cargo-deny", &[])
+}
