@@ -6,7 +6,7 @@
 //! ```text
 //! 6 × 7 = 42
 //! 12 × 12 = 144
-//! out of time after 300 ms: nobody answered
+//! timed out after 300 ms: no reply received
 //! ```
 
 use std::time::Duration;

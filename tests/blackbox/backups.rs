@@ -89,7 +89,13 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_numbers_only_grow() {
         assert!(now.iter().zip(given).all(|(now, given)| *now > given), "{now:?} after {given:?}");
         given = now;
     }
-    assert!(cluster.quorate(&["cluster", "status"]).ok().stdout.contains("may have been lost: once"));
+    assert!(
+        cluster
+            .quorate(&["cluster", "status"])
+            .ok()
+            .stdout
+            .contains("may have been lost: the cluster was recovered or restored once")
+    );
     let audit = cluster.quorate(&["audit"]).ok().stdout;
     assert!(audit.contains("back-up-cluster") && audit.contains("restore-cluster"), "{audit}");
 }
@@ -100,7 +106,7 @@ fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
     ballast(&cluster, 6);
     let (file, dir) = (cluster.path("backup"), dir_of(&cluster, 0));
     cluster.quorate(&["cluster", "backup", &file]).ok();
-    cluster.quorate(&["cluster", "backup", &dir]).fails(1, &["no plain file"]);
+    cluster.quorate(&["cluster", "backup", &dir]).fails(1, &["not a regular file"]);
     let whole = fs::read(&file).expect("the backup");
     let is_partial = |cluster: &Cluster| {
         let mut files = fs::read_dir(cluster.dir()).expect("the directory").flatten();
@@ -114,13 +120,13 @@ fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
 
     let restore =
         |cluster: &Cluster, file: &str| cluster.quorate(&["cluster", "restore", file, "--data-dir", &dir]);
-    restore(&cluster, &file).fails(1, &["has the data of a node"]);
+    restore(&cluster, &file).fails(1, &["already contains a node's data"]);
     cluster.restart(0);
     cluster.destroy();
     let mut altered = whole.clone();
     altered[5_500_000] ^= 1;
     for (bad, why) in
-        [(&whole[..whole.len() - 1], "cut short"), (&altered, "damaged"), (b"{}", "does not begin like")]
+        [(&whole[..whole.len() - 1], "truncated"), (&altered, "corrupt"), (b"{}", "not a Quorate backup")]
     {
         let bad = cluster.file("bad", bad);
         cluster.quorate(&["backup", "verify", &bad]).fails(1, &[why]);
@@ -152,8 +158,8 @@ fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
     fs::rename(&dir, &former).expect("it is moved");
     let restore = ["cluster", "restore", &file, "--data-dir", &dir, "--log-from", &former];
     for (until, why) in [
-        (["--to-index", "99999"], "not to 99999"),
-        (["--to-time", "2001-01-01T00:00:00Z"], "after that time"),
+        (["--to-index", "99999"], "cannot restore to entry 99999"),
+        (["--to-time", "2001-01-01T00:00:00Z"], "after the requested restore time"),
     ] {
         cluster.quorate(&[&restore[..], &until].concat()).fails(1, &[why]);
     }
@@ -167,7 +173,7 @@ fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
         cluster.destroy();
     }
     fs::rename(cluster.path("other"), &file).expect("it is moved");
-    cluster.quorate(&restore).fails(1, &["another cluster"]);
+    cluster.quorate(&restore).fails(1, &["different clusters"]);
 }
 
 #[test]
@@ -210,7 +216,7 @@ fn a_node_that_expects_a_backup_is_not_part_of_an_empty_cluster() {
     let mut cluster = Cluster::prepare(2, &[]);
     cluster.node(1).set_env(vec![("QUORATE_RESTORE_FROM".into(), "monday.backup".into())]);
     cluster.node(0).start();
-    cluster.node(1).start_in_vain().fails(1, &["founds an empty cluster"]);
+    cluster.node(1).start_in_vain().fails(1, &["is creating an empty cluster"]);
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn messages_are_published_from_an_argument_a_file_and_standard_input() {
     assert_eq!(nothing["published"], json!(0));
     cluster
         .quorate(&["publish", "q", "--file", "/does/not/exist"])
-        .fails(1, &["/does/not/exist", "check the path that --file names"]);
+        .fails(1, &["/does/not/exist", "check the path given to --file"]);
 
     let bodies = cluster.quorate(&["receive", "q", "--count", "7", "--body"]).ok().stdout;
     assert_eq!(bodies, "one\ntwo\nthree\n\nfive, without a line's end\nsechs\nsieben ü\n");
@@ -152,7 +152,7 @@ fn a_message_takes_key_id_headers_and_subject_from_flags_or_fields() {
     cluster.command(&fields).stdin(lines).run().ok();
     let missing = cluster.command(&fields).stdin(b"{\"id\":\"o-3\"}\n").run();
     missing.fails(1, &["line 1", "/customer/number", "what to do:"]);
-    cluster.command(&fields).stdin(b"no JSON\n").run().fails(1, &["line 1", "no JSON", "what to do:"]);
+    cluster.command(&fields).stdin(b"no JSON\n").run().fails(1, &["line 1", "not valid JSON", "what to do:"]);
 
     let peeked = cluster.quorate(&["peek", "q", "-o", "json"]).ok().lines();
     assert_eq!(peeked.len(), 3);

@@ -20,7 +20,7 @@ fn a_directory_of_another_node_is_refused() {
     let mut other = Node::new("n7", &dir);
     other.data_dir.clone_from(&cluster.nodes()[0].data_dir);
     let refused = other.start_in_vain();
-    refused.fails(1, &["belongs to the node", "n1", "n7"]);
+    refused.fails(1, &["belongs to node", "n1", "n7"]);
     cluster.restart(0);
     assert_eq!(cluster.stat("q", "length"), 0, "nothing was touched");
 }
@@ -44,7 +44,7 @@ fn a_log_of_another_cluster_is_refused() {
         let aside = ours.join("kept-by-the-test");
         fs::rename(ours.join(environment), &aside).expect("ours steps aside");
         copy_dir(&foreign.data_dir.join(environment), &ours.join(environment));
-        refuses(&mut cluster, 0, &[environment, "was written by", "belongs to", "put the right files back"]);
+        refuses(&mut cluster, 0, &[environment, "was written by", "belongs to", "restore the correct files"]);
         fs::remove_dir_all(ours.join(environment)).expect("the foreign one goes");
         fs::rename(&aside, ours.join(environment)).expect("ours comes back");
     }
@@ -106,7 +106,7 @@ fn a_newer_format_is_refused_and_left_alone() {
     let dir = cluster.nodes()[0].data_dir.clone();
     identity::claim_newer_format(&dir, 2);
     let before = fs::read(dir.join("identity.a")).expect("an identity");
-    cluster.node(0).start_in_vain().fails(7, &["has format 2", "reads up to 1", "run the newer program"]);
+    cluster.node(0).start_in_vain().fails(7, &["has format 2", "supports up to 1", "use a newer build"]);
     assert_eq!(fs::read(dir.join("identity.a")).expect("an identity"), before);
     identity::claim_newer_format(&dir, 1);
     cluster.restart(0);
@@ -123,7 +123,7 @@ fn a_damaged_log_is_reported_and_not_cut_off() {
     let whole = fs::read(&data).expect("a log");
     for damaged in [&whole[..whole.len().min(4096)], b"not a segment at all"] {
         fs::write(&data, damaged).expect("the log is damaged");
-        refuses(&mut cluster, 0, &["is damaged", "Nothing was changed", "new member"]);
+        refuses(&mut cluster, 0, &["is corrupt", "Nothing was changed", "new member"]);
         assert_eq!(fs::read(&data).expect("a log"), damaged, "the evidence is kept");
     }
     fs::write(&data, &whole).expect("the log is put back");
@@ -163,10 +163,10 @@ fn a_list_of_first_members_that_cannot_be_is_refused() {
     let mut cluster = Cluster::prepare(1, &[]);
     let own = cluster.nodes()[0].peer_addr.clone();
     for (list, code, told) in [
-        ("n2=127.0.0.1:1".to_owned(), 2, "does not name this node"),
+        ("n2=127.0.0.1:1".to_owned(), 2, "does not list this node"),
         ("n1".to_owned(), 2, "not name=host:port"),
         (format!("n1={own},n2=nowhere"), 2, "not name=host:port"),
-        (format!("n1={own},n1=127.0.0.1:1"), 1, "no node twice"),
+        (format!("n1={own},n1=127.0.0.1:1"), 1, "must not list any node twice"),
     ] {
         cluster.node(0).set_flags(vec!["--bootstrap".into(), list.clone()]);
         cluster.node(0).start_in_vain().fails(code, &["bootstrap", told]);

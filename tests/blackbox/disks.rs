@@ -28,7 +28,7 @@ fn a_node_whose_directory_is_removed_ends_with_a_code_of_its_own() {
     let leader = cluster.leader();
     remove(&cluster.nodes()[leader].data_dir);
     let ended = cluster.node(leader).wait_end(s(5));
-    ended.fails(5, &["is not what was opened", "is gone", "comes back as a new member"]);
+    ended.fails(5, &["changed while in use", "missing", "rejoin as a new member"]);
     cluster.quorate(&["publish", "q", "after", "--timeout", "5s"]).ok();
     assert_ne!(cluster.leader(), leader);
     cluster.restart(leader);
@@ -43,7 +43,7 @@ fn a_node_whose_directory_was_replaced_ends() {
     let dir = cluster.nodes()[0].data_dir.clone();
     let aside = dir.with_extension("aside");
     fs::rename(&dir, &aside).and_then(|()| fs::create_dir(&dir)).expect("it is replaced");
-    cluster.node(0).wait_end(s(5)).fails(5, &["another one now", "Put the directory back"]);
+    cluster.node(0).wait_end(s(5)).fails(5, &["was replaced", "Restore the directory"]);
     fs::remove_dir(&dir).and_then(|()| fs::rename(&aside, &dir)).expect("it is put back");
     cluster.restart(0);
     cluster.quorate(&["queue", "list"]).ok();
@@ -81,7 +81,7 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
                     .filter(|create| create.code != 0)
                     .map(|create| [publish, create])
             });
-        for told in ["NO_SPACE", "n1 has ", " free of a reserve of "] {
+        for told in ["NO_SPACE", "n1 has ", " free (reserve: "] {
             assert!(publish.stderr.contains(told), "round {round}: {}", publish.stderr);
         }
         assert!(create.stderr.contains("NO_SPACE"), "round {round}: {}", create.stderr);
@@ -134,7 +134,7 @@ fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
     cluster.node(0).start();
     cluster.node(0).wait_ready();
     let log = cluster.node(0).log_tail();
-    assert!(log.contains("the log is in memory (tmpfs)") && log.contains("no direct writes here"), "{log}");
+    assert!(log.contains("the log is on tmpfs") && log.contains("direct I/O is unavailable"), "{log}");
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "kept"]).ok();
     cluster.kill(0);
@@ -212,7 +212,7 @@ fn a_node_that_waits_for_the_others_ends_when_it_is_asked_to() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.node(0).start();
     until("the wait", s(20), || {
-        cluster.node(0).log_tail().contains("waiting for the other nodes").then_some(())
+        cluster.node(0).log_tail().contains("waiting for the other --bootstrap nodes").then_some(())
     });
     assert_eq!(cluster.node(0).stop(), 0);
 }
@@ -243,7 +243,7 @@ fn queues_with_large_filters_do_not_wedge_a_small_map() {
         None
     });
     let refused = refused.expect("the map is full").to_string();
-    assert!(refused.contains("free of a reserve of"), "{refused}");
+    assert!(refused.contains("free (reserve:"), "{refused}");
     println!("{} queues", made.len());
     assert!(cluster.node(0).is_running() && made.len() > 100);
     runtime.block_on(async {
@@ -268,7 +268,7 @@ fn sizes_that_cannot_work_are_refused_with_their_flag() {
         ("--map-bytes-max", "100000TiB", "must be from 16MiB"),
         ("--disk-reserve", "1KiB", "must be at least 1MiB"),
         ("--log-stall-after", "0s", "must be at least 500ms"),
-        ("--disk-reserve", "1000000GiB", "nothing could ever be published"),
+        ("--disk-reserve", "1000000GiB", "every publish would be rejected"),
         ("--log-bytes-max", "0", "must be more than 0"),
     ] {
         cluster.node(0).set_flags([&flags[..], &[flag.to_owned(), value.to_owned()]].concat());

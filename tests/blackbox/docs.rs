@@ -115,29 +115,22 @@ fn limits_of_messages() -> Vec<String> {
     let (kib, mib) = (|bytes: usize| bytes / 1024, |bytes: usize| bytes >> 20);
     vec![
         format!(
-            "a request, encoded; its fields and theirs, counted before it is decoded | {} bytes; {}",
+            "Encoded request | {} bytes; {} fields",
             n(l::REQUEST_BYTES_MAX),
             n(quorate_proto::codec::REQUEST_PARTS_MAX)
         ),
-        format!("body | {} MiB", mib(l::BODY_BYTES_MAX)),
+        format!("Message body | {} MiB", mib(l::BODY_BYTES_MAX)),
+        format!("Batch | {} messages, {} encoded bytes", n(l::PUBLISH_MESSAGES_MAX), n(l::PUBLISH_BYTES_MAX)),
         format!(
-            "messages in a batch; its encoded bytes | {}; {}",
-            n(l::PUBLISH_MESSAGES_MAX),
-            n(l::PUBLISH_BYTES_MAX)
-        ),
-        format!(
-            "id; key; subject; content type | {}; {}; {}; {} bytes",
+            "Message fields | id {}, key {}, subject {}, content type {} bytes",
             l::MESSAGE_ID_BYTES_MAX,
             l::MESSAGE_KEY_BYTES_MAX,
             l::SUBJECT_BYTES_MAX,
             l::CONTENT_TYPE_BYTES_MAX
         ),
-        format!("headers | {}, {} KiB with their names", l::HEADERS_MAX, kib(l::HEADER_BYTES_MAX)),
-        format!("name of a queue, subscription | {} characters of a-z", l::NAME_BYTES_MAX),
-        format!(
-            "name of a producer session; of a consumer, for people | {} bytes",
-            l::PRODUCER_NAME_BYTES_MAX
-        ),
+        format!("Headers | {}, totalling {} KiB including names", l::HEADERS_MAX, kib(l::HEADER_BYTES_MAX)),
+        format!("Queue or subscription name | {} characters of a-z", l::NAME_BYTES_MAX),
+        format!("Producer session name, consumer label | {} bytes", l::PRODUCER_NAME_BYTES_MAX),
     ]
 }
 
@@ -147,38 +140,38 @@ fn limits_of_commands() -> Vec<String> {
     let n = |number: usize| grouped(number as u64);
     let kib = |bytes: usize| bytes / 1024;
     vec![
-        format!("credit | {}", grouped(l::CREDIT_MAX.into())),
+        format!("Credit | {}", grouped(l::CREDIT_MAX.into())),
         format!(
-            "ranges in a settle; messages that they name; a reason | {}; {}; {} bytes",
+            "Settle | {} ranges, {} messages, {} bytes per reason",
             n(l::SETTLE_RANGES_MAX),
             grouped(l::SETTLE_MESSAGES_MAX),
             l::REASON_BYTES_MAX
         ),
-        format!("delay of a retry | {} days", l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)),
+        format!("Retry delay | {} days", l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)),
         format!(
-            "transaction | {parts} requirements, {} ranges, {parts} cancels, {parts} parked messages, {parts} batches with together {} messages and {} bytes, {parts} puts; the queues that it publishes to have at most {} subscriptions together",
+            "Transaction | {parts} requirements, {} ranges, {parts} cancels, {parts} parked messages, {parts} batches totalling {} messages and {} bytes, {parts} puts; {} subscriptions across its target queues",
             n(l::SETTLE_RANGES_MAX),
             n(l::TRANSACTION_MESSAGES_MAX),
             n(l::PUBLISH_BYTES_MAX),
             grouped(l::TRANSACTION_REACH_MAX),
             parts = l::TRANSACTION_PARTS_MAX
         ),
-        format!("key of the KV; value | {} bytes; {} KiB", l::KV_KEY_BYTES_MAX, kib(l::KV_VALUE_BYTES_MAX)),
+        format!("KV entry | key {} bytes, value {} KiB", l::KV_KEY_BYTES_MAX, kib(l::KV_VALUE_BYTES_MAX)),
         format!(
-            "in a namespace | {} queues, {} producer sessions, {} keys and {} GiB of KV",
+            "Per namespace | {} queues, {} producer sessions, {} keys and {} GiB of KV",
             grouped(l::QUEUES_MAX),
             grouped(l::PRODUCERS_MAX),
             grouped(l::KV_KEYS_MAX),
             l::KV_BYTES_MAX >> 30
         ),
         format!(
-            "of a queue; of a subscription | {} subscriptions, {} routes; {} consumers",
+            "Per queue | {} subscriptions, {} routes; {} consumers per subscription",
             l::SUBSCRIPTIONS_MAX,
             l::ROUTES_MAX,
             l::CONSUMERS_MAX
         ),
         format!(
-            "pattern of a route or filter; a filter, encoded | {} bytes; {} headers, {} bytes",
+            "Routes and filters | {} bytes per pattern; {} headers and {} encoded bytes per filter",
             l::SUBJECT_BYTES_MAX,
             l::FILTER_HEADERS_MAX,
             n(l::FILTER_BYTES_MAX)

@@ -25,7 +25,7 @@ fn leadership_goes_to_whom_it_is_given() {
     let name = |index: usize| cluster.nodes()[index].name.clone();
     let to = name(cluster.follower());
     let told = cluster.quorate(&["cluster", "transfer-leader", &to]).ok();
-    assert_eq!(told.stdout.trim(), format!("{to} leads"));
+    assert_eq!(told.stdout.trim(), format!("{to} is the leader"));
     assert_eq!(name(cluster.leader()), to);
     cluster.quorate(&["cluster", "transfer-leader", &to]).ok(); // it does already
     let other = cluster.json(&["cluster", "transfer-leader"])["leader"].clone();
@@ -75,7 +75,7 @@ fn a_node_without_a_majority_is_not_ready_and_alive() {
     let others = [0, 1, 2].into_iter().filter(|index| *index != left).collect::<Vec<_>>();
     cluster.node(others[0]).freeze();
     let critical = cluster.quorate(&["health", "--check", "quorum-critical"]);
-    critical.fails(1, &["2 of 3 voters answer", "none may fail"]);
+    critical.fails(1, &["2 of 3 voters reachable", "failure tolerance 0"]);
     cluster.quorate(&["health"]).ok();
     cluster.node(others[1]).freeze();
     until("the last one to be unready", s(30), || (!failing(&cluster, left).is_empty()).then_some(()));
@@ -149,11 +149,11 @@ fn pods_join_by_their_common_settings_and_leave_by_their_numbers() {
     let seen = cluster.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
     assert!(seen.iter().all(|one| one["client_addr"].as_str().is_some_and(|a| a.starts_with("localhost:"))));
     let told = cluster.quorate(&["cluster", "shrink", "--to", "3"]).ok().stdout;
-    assert_eq!(told, "set-4 is no member any more\nset-3 is no member any more\n");
+    assert_eq!(told, "set-4 was removed from the cluster\nset-3 was removed from the cluster\n");
     let told = cluster.quorate(&["cluster", "shrink", "--to", "3"]).ok().stdout;
-    assert_eq!(told.trim(), "there are no more members than that");
+    assert_eq!(told.trim(), "no members to remove");
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
-    assert!(status.starts_with("quorum: 3 of 3 voters answer, set-"), "{status}");
+    assert!(status.starts_with("quorum: 3 of 3 voters reachable, leader set-"), "{status}");
 }
 
 /// SIGHUP reads the levels of the log again.
@@ -173,5 +173,5 @@ fn the_levels_of_the_log_change_while_a_node_runs() {
     let line = said.lines().find(|line| line.contains("SIGHUP")).expect("the line");
     let line: Value = serde_json::from_str(line).expect("JSON, as before");
     assert_eq!(line["level"], "INFO");
-    assert!(!said.contains("waiting for the other nodes"), "that was not logged: {said}");
+    assert!(!said.contains("waiting for the other --bootstrap nodes"), "that was not logged: {said}");
 }

@@ -146,7 +146,7 @@ fn a_request_of_empty_parts_is_refused_before_it_is_decoded() {
             let codec = Counting::<Empty, wire::TransactResponse>::default();
             let refused = grpc.unary(Request::new(many.clone()), path, codec).await.expect_err("too many");
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
-            assert!(refused.message().contains("parts"), "{refused:?}");
+            assert!(refused.message().contains("fields"), "{refused:?}");
             assert_eq!(reason(&refused), "INVALID", "{refused:?}");
         }
         let create = wire::CreateQueueRequest { name: "x".repeat(2 << 20), ..Default::default() };
@@ -235,7 +235,7 @@ fn an_entry_that_peers_cannot_take_ends_its_leader() {
             futures::future::select_all(nodes.iter().map(|node| Box::pin(node.shard().replica.ended())));
         let (why, at, _) = tokio::time::timeout(s(20), ended).await.expect("the leader says so");
         publishing.abort();
-        assert!(why.to_string().contains("takes messages of at most 65536 bytes"), "{why}");
+        assert!(why.to_string().contains("accepts messages of at most 65536 bytes"), "{why}");
         nodes.remove(at).shutdown().await;
         let small = async {
             let producer = client.raw_queue("q").producer().open().await.expect("a session");

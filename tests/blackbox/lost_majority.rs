@@ -17,20 +17,21 @@ fn what_is_left_of_a_cluster_goes_on_and_gets_new_members() {
     let lost: Vec<usize> = (0..3).filter(|index| *index != left).collect();
     let name = cluster.nodes()[left].name.clone();
     let apply = ["cluster", "recover", "apply", &name];
-    cluster.quorate(&apply).fails(1, &["MEMBER_UNFIT", "3 of 3 voters answer"]);
+    cluster.quorate(&apply).fails(1, &["MEMBER_UNFIT", "3 of 3 voters are reachable"]);
     lost.iter().for_each(|index| cluster.kill(*index));
 
     let plan = cluster.quorate(&["cluster", "recover", "plan"]).ok().stdout;
     assert!(plan.contains(&format!("quorate cluster recover apply {name}")), "{plan}");
     let other = cluster.nodes()[lost[0]].name.clone();
-    cluster.quorate(&["cluster", "recover", "apply", &other]).fails(1, &["MEMBER_UNFIT", "does not answer"]);
+    cluster.quorate(&["cluster", "recover", "apply", &other]).fails(1, &["MEMBER_UNFIT", "is unreachable"]);
     assert_eq!(cluster.json(&apply), json!({ "recovers": name }));
     cluster.quorate(&["publish", "q", "two"]).ok();
     let metrics = cluster.nodes()[left].get("/metrics").1;
     assert!(metrics.contains("quorate_data_loss_epoch{shard=\"0\"} 1.0\n"), "{metrics}");
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
     assert!(
-        status.contains("1 of 1 voters answer") && status.contains("may have been lost: once"),
+        status.contains("1 of 1 voters reachable")
+            && status.contains("may have been lost: the cluster was recovered or restored once"),
         "{status}"
     );
     let audit = cluster.quorate(&["audit"]).ok().stdout;

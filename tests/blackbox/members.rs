@@ -29,7 +29,7 @@ fn a_node_joins_the_leader_is_removed_and_comes_back_under_a_new_id() {
     let leader = cluster.leader();
     let gone = cluster.nodes()[leader].name.clone();
     let told = cluster.quorate(&["cluster", "remove", &gone]).ok();
-    assert_eq!(told.stdout.trim(), format!("{gone} is no member any more"));
+    assert_eq!(told.stdout.trim(), format!("{gone} was removed from the cluster"));
     let ended = cluster.node(leader).wait_end(s(30));
     ended.fails(8, &["was removed from the cluster", "empty data directory", "--join"]);
     cluster.quorate(&["cluster", "remove", &gone]).fails(1, &["UNKNOWN_MEMBER", &gone]);
@@ -70,7 +70,7 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
 
     drop(cluster); // the turn is its
     let alone = Cluster::start(1, &[]);
-    alone.quorate(&["cluster", "remove", "n1"]).fails(1, &["QUORUM_AT_RISK", "only member that votes"]);
+    alone.quorate(&["cluster", "remove", "n1"]).fails(1, &["QUORUM_AT_RISK", "only voting member"]);
 }
 
 /// A name belongs to one node: whoever else comes with it is refused while that one is there.
@@ -81,7 +81,9 @@ fn a_second_node_of_a_name_is_refused() {
     std::fs::create_dir(&dir).expect("a directory");
     let mut second = Node::new("n2", &dir);
     second.set_flags(vec!["--join".into(), cluster.nodes()[0].peer_addr.clone()]);
-    second.start_in_vain().fails(1, &["n2 is a member (id 2)", "two nodes cannot have one name"]);
+    second
+        .start_in_vain()
+        .fails(1, &["n2 is already in use by a running member (id 2)", "choose a different name"]);
     assert_eq!(ids(&cluster).len(), 3);
 
     let mut hidden = Node::new("n7", &dir);
@@ -113,7 +115,7 @@ fn a_removed_member_comes_back_only_in_another_pod() {
     cluster.node(fourth).set_env(pod("b"));
     cluster.node(fourth).start();
     let ended = cluster.node(fourth).wait_end(s(30));
-    ended.fails(1, &["was removed from the cluster", "start it again"]);
+    ended.fails(1, &["was removed from the cluster", "restart the node"]);
     cluster.restart(fourth);
     until_members(&cluster, &[("n1", 1), ("n2", 2), ("n3", 3), ("n4", 5)]);
     cluster.converge();

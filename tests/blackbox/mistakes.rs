@@ -39,7 +39,7 @@ fn a_misspelt_name_is_told_with_those_that_are_like_it() {
         } else {
             "ordres"
         };
-        let asked = format!("there is no queue {name:?}; did you mean \"orders\"");
+        let asked = format!("queue {name:?} does not exist; did you mean \"orders\"");
         cluster.quorate(args).fails(1, &[&asked, "UNKNOWN_QUEUE", "what to do:", "quorate queue list"]);
     }
     for args in [
@@ -48,18 +48,18 @@ fn a_misspelt_name_is_told_with_those_that_are_like_it() {
         &["sub", "pause", "orders", "biling"],
         &["receive", "orders", "--sub", "biling", "--wait", "1s"],
     ] {
-        let asked = "there is no subscription \"biling\"; did you mean \"billing\"?";
+        let asked = "subscription \"biling\" does not exist; did you mean \"billing\"?";
         cluster.quorate(args).fails(1, &[asked, "UNKNOWN_SUBSCRIPTION", "quorate sub list orders"]);
     }
     let member = cluster.quorate(&["cluster", "remove", "n2"]);
     member.fails(
         1,
-        &["there is no member \"n2\"; did you mean \"n1\"?", "UNKNOWN_MEMBER", "quorate cluster status"],
+        &["member \"n2\" not found; did you mean \"n1\"?", "UNKNOWN_MEMBER", "quorate cluster status"],
     );
     let far = cluster.quorate(&["stat", "invoices"]);
     far.fails(
         1,
-        &["there is no queue \"invoices\" (UNKNOWN_QUEUE)", "quorate queue list", "create the queue"],
+        &["queue \"invoices\" does not exist (UNKNOWN_QUEUE)", "quorate queue list", "create the queue"],
     );
     assert!(!told(&far).contains("did you mean"), "nothing is like it: {}", told(&far));
 }
@@ -179,17 +179,17 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     (
         &["stat", "q", "--endpoint", "not an address"],
         2,
-        &["is no endpoint", "http://host:port", "QUORATE_ENDPOINT"],
+        &["invalid endpoint", "http://host:port", "QUORATE_ENDPOINT"],
     ),
-    (&["stat", "q", "--timeout", "0"], 2, &["timeout must be longer than zero", "--timeout 1ms or more"]),
+    (&["stat", "q", "--timeout", "0"], 2, &["timeout must be greater than zero", "--timeout 1ms or more"]),
     (&["stat", "q", "--timeout", "5"], 2, &["a number with a unit, such as 500ms", "\"5\" is not"]),
     (
         &["stat", "q", "--namespace", "other"],
         1,
-        &["there is no namespace \"other\"", "quorate namespace list"],
+        &["namespace \"other\" does not exist", "quorate namespace list"],
     ),
     // Words of other brokers.
-    (&["queue", "declare", "x"], 2, &["no verb `declare`", "`quorate queue create`"]),
+    (&["queue", "declare", "x"], 2, &["no subcommand `declare`", "`quorate queue create`"]),
     (&["receive", "q", "--ack"], 2, &["no option `--ack`", "acknowledges each message by default"]),
     // Settings.
     (
@@ -211,54 +211,57 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     (
         &["queue", "create", "x", "--lease", "10ms"],
         1,
-        &["must be within 100 to", "correct --lease (100ms to 12h); `quorate queue create --help`"],
+        &["must be between 100 and", "correct --lease (100ms to 12h); `quorate queue create --help`"],
     ),
     (
         &["queue", "create", "x", "--per-key-inflight", "4"],
         1,
-        &["needs order key", "correct --per-key-inflight"],
+        &["requires order key", "correct --per-key-inflight"],
     ),
     (
         &["queue", "create", "x", "--on-exhausted", "block"],
         1,
-        &["needs max_attempts", "correct --on-exhausted"],
+        &["requires max_attempts", "correct --on-exhausted"],
     ),
     (&["queue", "create", "x", "--route", ""], 1, &["such as orders.*.created", "correct --route"]),
     (&["queue", "create", "a b"], 1, &["1 to 128 characters", "correct NAME"]),
     (
         &["queue", "create", "x", "--retain", "for:1s", "--retain", "for:2s"],
         2,
-        &["twice", "name each kind once"],
+        &["twice", "specify each kind only once"],
     ),
     (
         &["queue", "create", "orders", "--order", "total"],
         1,
-        &["other settings; it has order=none (you asked for total) (QUEUE_EXISTS)", "delete the queue first"],
+        &[
+            "different settings; it has order=none (you asked for total) (QUEUE_EXISTS)",
+            "delete the queue first",
+        ],
     ),
     (
         &["sub", "create", "orders", "billing", "--order", "key"],
         1,
         &[
-            "other settings; it has order=none (you asked for key); it has per_key_inflight",
+            "different settings; it has order=none (you asked for key); it has per_key_inflight",
             "delete the subscription first",
         ],
     ),
     (&["sub", "delete", "q", "default"], 1, &["last subscription", "what to do:"]),
     (&["sub", "seek", "q", "default", "--to", "99"], 1, &["99 is out of range", "earliest or latest"]),
     // Messages.
+    (&["publish", "q", "--file", "/does/not/exist"], 1, &["No such file", "check the path given to --file"]),
     (
-        &["publish", "q", "--file", "/does/not/exist"],
+        &["publish", "q", "--file", "/"],
         1,
-        &["No such file", "check the path that --file names"],
+        &["failed to read /", "directory", "check the path given to --file"],
     ),
-    (&["publish", "q", "--file", "/"], 1, &["/ cannot be read", "directory", "check what --file names"]),
     (
         &["publish", "q", "--file", "LATIN", "--key-field", "/customer"],
         1,
-        &["line 1 is no JSON", "correct the line"],
+        &["line 1 is not valid JSON", "correct the line"],
     ),
-    (&["publish", "q", "x", "--priority", "3"], 1, &["does not have priorities", "correct --priority"]),
-    (&["publish", "q", "x", "--at", "tomorrow"], 2, &["\"tomorrow\" is no time; write 2026-"]),
+    (&["publish", "q", "x", "--priority", "3"], 1, &["priorities are not enabled", "correct --priority"]),
+    (&["publish", "q", "x", "--at", "tomorrow"], 2, &["\"tomorrow\" is not a valid time; write 2026-"]),
     (
         &["receive", "q", "--count", "1", "--wait", "100ms"],
         3,
@@ -272,20 +275,24 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     ),
     (&["publish", "q"], 2, &["Usage: quorate publish <QUEUE> <BODY>"]),
     (&["route", "foo.bar", "x"], 1, &["no queue has a route", "queue update --route"]),
-    (&["transact"], 2, &["would do nothing", "--ack, --cancel, --take-parked, --publish, --put or --delete"]),
+    (
+        &["transact"],
+        2,
+        &["has no operations", "--ack, --cancel, --take-parked, --publish, --put or --delete"],
+    ),
     (&["transact", "--ack", "orders"], 2, &["QUEUE[/SUBSCRIPTION]:POSITION:TOKEN", "orders:7:12"]),
-    (&["transact", "--put", "k"], 2, &["\"k\" has no =; write NAME=VALUE"]),
-    (&["kv", "get", "nothing"], 1, &["the key \"nothing\" is absent", "quorate kv put nothing"]),
-    (&["kv", "wait", "nothing", "--for", "100ms"], 3, &["did not change in time", "--for"]),
+    (&["transact", "--put", "k"], 2, &["\"k\" has no =; expected NAME=VALUE"]),
+    (&["kv", "get", "nothing"], 1, &["the key \"nothing\" does not exist", "quorate kv put nothing"]),
+    (&["kv", "wait", "nothing", "--for", "100ms"], 3, &["timed out waiting for the key", "--for"]),
     // The cluster.
-    (&["cluster", "remove", "n1"], 1, &["only member", "what to do:"]),
-    (&["cluster", "remove", "somebody"], 1, &["what to do: look at `quorate cluster status`\n"]),
+    (&["cluster", "remove", "n1"], 1, &["only voting member", "what to do:"]),
+    (&["cluster", "remove", "somebody"], 1, &["what to do: see `quorate cluster status`\n"]),
     (
         &["bench", "receive", "--consumers", "1", "--queues", "2"],
         2,
-        &["1 consumers cannot empty 2 queues", "--consumers"],
+        &["1 consumers cannot drain 2 queues", "--consumers"],
     ),
-    (&["serve", "--name", "n1"], 2, &["data-dir: must be given", "--data-dir", "QUORATE_DATA_DIR"]),
+    (&["serve", "--name", "n1"], 2, &["data-dir: is required", "--data-dir", "QUORATE_DATA_DIR"]),
     (
         &["serve", "--name", "n1", "--data-dir", "/proc/nothing", "--bootstrap", "n1=127.0.0.1:1"],
         1,
@@ -294,17 +301,17 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     (
         &["serve", "--name", "n1", "--data-dir", "d", "--heartbeat", "900ms"],
         2,
-        &["heartbeat: must be", "less than half of election-timeout"],
+        &["heartbeat: must be", "ms (half of election-timeout)"],
     ),
     (
         &["serve", "--name", "n 1", "--data-dir", "d", "--bootstrap", "n 1=127.0.0.1:7401"],
         2,
-        &["name: \"n 1\" has more than", "--name"],
+        &["name: \"n 1\" must contain only", "--name"],
     ),
     (
         &["serve", "--name", "n1", "--data-dir", "d", "--peer-addr", "127.0.0.1:7400"],
         2,
-        &["peer-addr: 127.0.0.1:7400 is the address of client-addr, too", "--peer-addr"],
+        &["peer-addr: 127.0.0.1:7400 conflicts with client-addr", "--peer-addr"],
     ),
     (
         &[
@@ -319,7 +326,10 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
             "n1=127.0.0.1:8",
         ],
         2,
-        &["peer-addr: 127.0.0.1:7 has another port than 127.0.0.1:8", "--advertise-peer-addr"],
+        &[
+            "peer-addr: the port of 127.0.0.1:7 differs from this node's --bootstrap address 127.0.0.1:8",
+            "--advertise-peer-addr",
+        ],
     ),
     (&["serve", "--config", "/does/not/exist"], 2, &["No such file", "--config"]),
     (

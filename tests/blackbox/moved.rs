@@ -63,8 +63,9 @@ fn a_message_with_another_body_goes_to_the_end_of_its_queue() {
     let cluster = Cluster::start(1, &[]);
     failed(&cluster);
     let correct = |more: &[&str]| cluster.quorate(&[&["parked", "move", "orders"], more].concat());
-    correct(&["orders", "--body", "x"]).fails(2, &["a body is for one message", "--where position=P"]);
-    correct(&["orders", "--where", "position=1"]).fails(2, &["as it is", "quorate parked redrive"]);
+    correct(&["orders", "--body", "x"]).fails(2, &["body applies to only one message", "--where position=P"]);
+    correct(&["orders", "--where", "position=1"])
+        .fails(2, &["republished unchanged", "quorate parked redrive"]);
     let parked_with_its_key = ["orders", "--where", "position=3", "--body", "x"];
     correct(&parked_with_its_key)
         .fails(1, &["the message at position 3 is not parked", "parked list orders"]);

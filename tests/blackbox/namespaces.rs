@@ -138,6 +138,6 @@ fn a_user_has_its_share_of_a_node() {
         let _open = ada.raw_queue("q").consumer().attach().await.expect("the first connection");
         let second = client().with_timeout(s(3)).raw_queue("q").consumer().attach().await;
         let told = second.err().expect("one connection too many").to_string();
-        assert!(told.contains("connections"), "{told}");
+        assert!(told.contains("connection limit"), "{told}");
     });
 }

@@ -50,9 +50,11 @@ fn nothing_overtakes_a_refused_line() {
         cluster.command(&["publish", "q", "--file", "-", "--key-field", "/k"]).stdin(lines.as_bytes());
     let refused = refused.run();
     assert_eq!(refused.code, 1);
-    for told in
-        ["line 500: key", "499 messages have receipts, all lines up to 499", "nothing else was stored"]
-    {
+    for told in [
+        "line 500: key",
+        "499 messages were confirmed, including all lines up to 499",
+        "nothing else was stored",
+    ] {
         assert!(refused.stderr.contains(told), "{told:?} is not in {}", refused.stderr);
     }
     assert_eq!(cluster.stat("q", "length"), 499);
@@ -100,14 +102,14 @@ fn what_could_mean_two_things_is_refused() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let id = b"{\"id\":18446744073709551617}\n";
     let rounded = cluster.command(&["publish", "q", "--file", "-", "--id-field", "/id"]).stdin(id).run();
-    rounded.fails(1, &["line 1", "64 bits", "write it as a string"]);
+    rounded.fails(1, &["line 1", "64-bit integer", "write it as a string"]);
     for (args, code, told) in [
         (&["publish", "q", "m", "--subject", "orders..eu"][..], 1, "empty token"),
         (&["publish", "q", "m", "--subject", "orders.*"], 1, "wildcard"),
         (&["publish", "q", "m", "--delay", "5M"], 2, "minutes or months"),
-        (&["publish", "q", "m", "--at", "2035-12-24T18:00:00"], 2, "says no time zone"),
-        (&["sub", "create", "q", "s", "--from", "2035-12-24T18:00:00Z"], 1, "the time has not come"),
-        (&["read", "q", "--from", "2035-12-24T18:00:00Z"], 1, "the time has not come"),
+        (&["publish", "q", "m", "--at", "2035-12-24T18:00:00"], 2, "has no time zone"),
+        (&["sub", "create", "q", "s", "--from", "2035-12-24T18:00:00Z"], 1, "the time is in the future"),
+        (&["read", "q", "--from", "2035-12-24T18:00:00Z"], 1, "the time is in the future"),
     ] {
         cluster.quorate(args).fails(code, &[told]);
     }
@@ -222,6 +224,6 @@ fn a_node_that_waits_for_the_first_members_names_each_of_them_once() {
     cluster.node(0).start();
     until("the wait for n2", s(20), || (said(&cluster, "waiting for n2 at ") > 0).then_some(()));
     cluster.node(1).start();
-    until("the answer of n2", s(20), || (said(&cluster, " answers") > 0).then_some(()));
+    until("the answer of n2", s(20), || (said(&cluster, " is reachable") > 0).then_some(()));
     assert_eq!(said(&cluster, "waiting for n3 at "), 1, "it was asked as often as n2");
 }

@@ -77,9 +77,9 @@ fn nothing_overtakes_a_line_that_is_refused() {
     cluster.quorate(&["queue", "create", "q"]).ok();
     let good: String = (1..=300).map(|number| format!("{{\"body\":\"{number}\"}}\n")).collect();
     for (bad, told) in [
-        ("no object", "it is no JSON object"),
-        ("", "it is no JSON object"),
-        (r#"{"body":"x","colour":"red"}"#, "\"colour\" is no field of a message"),
+        ("no object", "not a JSON object"),
+        ("", "not a JSON object"),
+        (r#"{"body":"x","colour":"red"}"#, "\"colour\" is not a message field"),
         (r#"{"key":"k"}"#, "neither \"body\" nor \"body_base64\""),
     ] {
         let lines = format!("{good}{bad}\n{good}");
@@ -95,8 +95,8 @@ fn nothing_overtakes_a_line_that_is_refused() {
         assert_eq!(cluster.stat("q", "last_position"), before + 300);
     }
     for (flags, told) in [
-        (&["--id", "i"][..], "--id names one message"),
-        (&["--format", "jsonl", "--key-field", "/k"], "look into bodies"),
+        (&["--id", "i"][..], "--id applies to one message"),
+        (&["--format", "jsonl", "--key-field", "/k"], "cannot be used with --format jsonl"),
     ] {
         cluster.quorate(&[&["publish", "q", "--file", "-"], flags].concat()).fails(2, &[told, "what to do:"]);
     }
@@ -144,9 +144,9 @@ fn a_log_is_read_by_times_positions_keys_and_ids() {
 
     cluster.quorate(&["queue", "update", "q", "--retain", "count:2"]).ok();
     let told = cluster.quorate(&["read", "q", "--from", "2", "--to", "4"]).ok();
-    assert_eq!((&*told.stdout, &*told.stderr), ("", "note: positions 2 to 4 are not stored any more\n"));
+    assert_eq!((&*told.stdout, &*told.stderr), ("", "note: positions 2 to 4 are no longer stored\n"));
     cluster.quorate(&["read", "q", "--from", "4", "--to", "2"]).fails(2, &["--to 2 is before --from 4"]);
-    cluster.quorate(&["read", "q", "--since", "soon"]).fails(2, &["how long ago", "1h"]);
+    cluster.quorate(&["read", "q", "--since", "soon"]).fails(2, &["a duration ago", "1h"]);
     cluster.quorate(&["read", "q", "--since", "1h", "--from", "2"]).fails(2, &["--from"]);
 }
 
@@ -168,7 +168,7 @@ fn a_question_gets_its_answer() {
     assert_eq!((asked.json(), worker.wait().ok().stdout), (json!({"answer": "1"}), "two\nlines\n\n".into()));
 
     let late = cluster.quorate(&["request", "q", "anybody?", "--timeout", "500ms"]);
-    late.fails(3, &["nobody answered", "--timeout", "quorate explain q"]);
+    late.fails(3, &["no reply received", "--timeout", "quorate explain q"]);
     cluster.quorate(&["request", "nowhere", "x"]).fails(1, &["UNKNOWN_QUEUE"]);
     until("the question has expired", s(10), || (cluster.stat("q", "length") == 0).then_some(()));
     // Whoever does not wait for an answer has the message acknowledged all the same.
@@ -220,13 +220,13 @@ fn a_copy_is_like_its_original_and_there_once() {
     assert_eq!(cluster.stat("to", "delayed"), 1, "it is due when the original is");
     assert_eq!(said(&cluster, "to", "default"), said(&cluster, "from", "default"));
 
-    assert_eq!(copy(&[]), "0 messages copied; those up to position 4 were copied before\n");
+    assert_eq!(copy(&[]), "0 messages copied; messages up to position 4 were copied earlier\n");
     cluster.quorate(&["publish", "from", "five", "--key", "k"]).ok();
-    assert_eq!(copy(&[]), "1 message copied; those up to position 4 were copied before\n");
+    assert_eq!(copy(&[]), "1 message copied; messages up to position 4 were copied earlier\n");
     // What has another key has its own progress; what the other queue has under an id is not stored again.
     cluster.quorate(&["publish", "to", "other", "--id", "i"]).ok();
-    assert_eq!(copy(&["--key", "k", "--to", "4"]), "0 messages copied, 1 had the id of one that is there\n");
-    assert_eq!(copy(&["--key", "k"]), "1 message copied; those up to position 1 were copied before\n");
+    assert_eq!(copy(&["--key", "k", "--to", "4"]), "0 messages copied, 1 skipped as duplicates by id\n");
+    assert_eq!(copy(&["--key", "k"]), "1 message copied; messages up to position 1 were copied earlier\n");
     assert_eq!(copy(&["--progress", "mine", "--since", "1h", "--key", "j"]), "2 messages copied\n");
     assert_eq!(copy(&["--progress", "late", "--since", "0"]), "0 messages copied\n");
 
@@ -263,7 +263,9 @@ fn a_copy_that_is_cut_off_goes_on_where_it_was() {
     interrupted.signal(Signal::INT);
     let told = interrupted.wait();
     assert_eq!(told.code, 1, "{}", told.stderr);
-    for part in ["interrupted", "messages copied; it goes on after position", "run the command again"] {
+    for part in
+        ["interrupted", "messages copied; the next run resumes after position", "run the command again"]
+    {
         assert!(told.stderr.contains(part), "{part:?} is missing in {}", told.stderr);
     }
     let left = 5000 - cluster.stat("to", "length");
@@ -294,7 +296,7 @@ fn two_runs_of_a_copy_do_not_copy_twice() {
         }
     };
     assert_eq!(refused.code, 1, "{}", refused.stderr);
-    assert!(refused.stderr.contains("another run of this copy is at work"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("another run of this copy is in progress"), "{}", refused.stderr);
     cluster.quorate(&["copy", "from", "to"]).ok();
     let bodies = cluster.quorate(&["receive", "to", "--count", "2000", "--body"]).ok().stdout;
     assert!(bodies == lines, "each once, in order");

@@ -101,7 +101,7 @@ fn a_node_that_lost_its_log_says_so_and_stays_out() {
     cluster
         .node(lost)
         .start_in_vain()
-        .fails(1, &["lost its log", "set aside in", "aside-1", "start the node again"]);
+        .fails(1, &["lost its log", "was moved to", "aside-1", "restart the node"]);
     cluster.restart(lost);
     let name = cluster.nodes()[lost].name.clone();
     until("a new id", s(30), || {
@@ -135,7 +135,7 @@ fn a_leader_that_finds_its_log_damaged_ends_and_loses_nothing() {
     cluster.node(leader).start();
     cluster.node(away).start();
     let ended = cluster.node(leader).wait_end(s(60));
-    ended.fails(1, &["is damaged", "remove the member"]);
+    ended.fails(1, &["is corrupt", "remove the member"]);
 
     cluster.node(other).start();
     cluster.quorate(&["publish", "q", "afterwards"]).ok();

@@ -159,7 +159,7 @@ fn a_request_that_is_too_long_to_be_read_ends_its_stream_with_an_error() {
         let answers = client.publish(futures::stream::iter(requests)).await.expect("a stream");
         let ended = last_status(answers.into_inner()).await;
         assert_eq!(ended.code(), tonic::Code::InvalidArgument, "{ended:?}");
-        assert!(ended.message().contains("cannot be read"), "{ended:?}");
+        assert!(ended.message().contains("failed to decode the request"), "{ended:?}");
 
         let attach = wire::Attach { queue: "q".into(), session: vec![2; 16].into(), ..Default::default() };
         let range = wire::SettleRange { reason: "x".repeat(20 * MIB), ..Default::default() };

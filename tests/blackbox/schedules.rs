@@ -9,13 +9,13 @@ fn only_its_own_calls_change_a_schedule() {
     cluster.quorate(&["schedule", "create", "nightly", "q", "report", "--cron", "0 2 * * *"]).ok();
     cluster.quorate(&["kv", "get", "$schedule/nightly"]).ok();
     let put = cluster.quorate(&["kv", "put", "$schedule/nightly", "x"]);
-    put.fails(1, &["belongs to a schedule"]);
+    put.fails(1, &["is reserved for a schedule"]);
     let wrong = |flags: &[&str], told: &str| {
         let args = [&["schedule", "create", "wrong", "q", "x"], flags].concat();
         cluster.quorate(&args).fails(1, &[told]);
     };
     wrong(&["--cron", "61 * * * *"], "cron");
-    wrong(&["--cron", "0 0 30 2 *"], "never due");
-    wrong(&["--cron", "0 2 * * *", "--tz", "Berlin"], "no time zone");
+    wrong(&["--cron", "0 0 30 2 *"], "never matches a future time");
+    wrong(&["--cron", "0 2 * * *", "--tz", "Berlin"], "unknown time zone");
     assert_eq!(cluster.quorate(&["schedule", "list", "-o", "json"]).ok().lines().len(), 1);
 }

@@ -101,15 +101,12 @@ fn only_who_has_a_certificate_of_the_cluster_gets_in() {
 
     let ask = ["queue", "list", "--timeout", "2s"];
     // Whether a node is heard out depends on who closes first.
-    secured.command("ca", None, &ask).run().fails(4, &["does not answer"]);
+    secured.command("ca", None, &ask).run().fails(4, &["is unreachable"]);
     let others = secured.dir.join("others");
     tls(&others, &["init"]);
     tls(&others, &["issue", "app", "--client"]);
-    secured.command("ca", Some("others/app"), &ask).run().fails(4, &["does not answer"]);
-    secured
-        .command("others/ca", Some("app"), &ask)
-        .run()
-        .fails(4, &["an authority that is not trusted here"]);
+    secured.command("ca", Some("others/app"), &ask).run().fails(4, &["is unreachable"]);
+    secured.command("others/ca", Some("app"), &ask).run().fails(4, &["an untrusted certificate authority"]);
     Command::new(&secured.cluster.endpoints(), &ask).run().fails(4, &["what to do:"]);
 
     // A node that is none of them: without certificates, and with those of another authority.
@@ -128,7 +125,7 @@ fn only_who_has_a_certificate_of_the_cluster_gets_in() {
     // A certificate of the cluster for another purpose: it says so before it asks anybody.
     let mut stranger = Node::new("n4", &others);
     stranger.set_flags([join.clone(), flags(&secured.dir, "app")].concat());
-    stranger.start_in_vain().fails(2, &["does not name this node", "quorate://CLUSTER/node/n4"]);
+    stranger.start_in_vain().fails(2, &["does not identify this node", "quorate://CLUSTER/node/n4"]);
     tls(&secured.dir, &["issue", "n4"]);
     let mut fourth = Node::new("n4", &others);
     fourth.set_flags([join, flags(&secured.dir, "n4")].concat());
@@ -149,7 +146,7 @@ fn a_certificate_stands_for_the_user_that_it_names() {
     for line in [&["user", "create", "app"][..], &["grant", "add", "app", "manage", "app-*"]] {
         secured.command("ca", Some("app"), line).env("QUORATE_TOKEN_FILE", &token).run().ok();
     }
-    assert!(whoami().ok().stdout.starts_with("app, by its certificate"));
+    assert!(whoami().ok().stdout.starts_with("app, authenticated with a client certificate"));
     secured.quorate(&["queue", "create", "app-1"]).ok();
     secured.quorate(&["queue", "create", "other"]).fails(1, &["PERMISSION_DENIED"]);
     secured.command("ca", Some("other"), &["whoami"]).run().fails(1, &["UNAUTHENTICATED"]);
@@ -228,7 +225,7 @@ fn a_node_does_not_listen_to_strangers_unless_it_is_told_to() {
     node.client_addr = node.client_addr.replace("127.0.0.1", "0.0.0.0");
     let alone = vec!["--bootstrap".to_owned(), format!("n1={}", node.peer_addr)];
     node.set_flags(alone.clone());
-    node.start_in_vain().fails(2, &["everybody could connect", "--tls-cert", "--insecure"]);
+    node.start_in_vain().fails(2, &["without TLS and authentication", "--tls-cert", "--insecure"]);
     node.set_flags([alone, vec!["--insecure".to_owned()]].concat());
     node.start();
     node.wait_ready();

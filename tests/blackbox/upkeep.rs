@@ -91,12 +91,12 @@ fn a_scrub_finds_a_flipped_bit_and_the_node_gets_everything_from_the_others() {
     let rotten = cluster.follower();
     let (name, dir) = (cluster.nodes()[rotten].name.clone(), cluster.nodes()[rotten].data_dir.clone());
     flip(&dir, "log", b"that will rot");
-    cluster.quorate(&["cluster", "scrub", &name]).fails(1, &["MEMBER_UNFIT", "damage"]);
+    cluster.quorate(&["cluster", "scrub", &name]).fails(1, &["MEMBER_UNFIT", "corrupt"]);
     until("the node to end", s(30), || (!cluster.node(rotten).is_running()).then_some(()));
     cluster.node(rotten).reap();
-    assert!(cluster.nodes()[rotten].log_tail().contains("is damaged"));
-    cluster.quorate(&["cluster", "scrub"]).fails(1, &[&name, "does not answer"]);
-    cluster.node(rotten).start_in_vain().fails(1, &["set aside"]);
+    assert!(cluster.nodes()[rotten].log_tail().contains("is corrupt"));
+    cluster.quorate(&["cluster", "scrub"]).fails(1, &[&name, "is unreachable"]);
+    cluster.node(rotten).start_in_vain().fails(1, &["was moved to"]);
     cluster.restart(rotten);
     cluster.converge();
     cluster.quorate(&["cluster", "scrub", &name]).ok();
@@ -136,7 +136,7 @@ fn a_stopped_node_is_read_also_around_damage() {
     let (dir, file, restored) =
         (cluster.nodes()[0].data_dir.display().to_string(), cluster.path("backup"), cluster.path("restored"));
     cluster.quorate(&["inspect", &dir]).fails(1, &["stop its node first"]);
-    cluster.quorate(&["inspect", &cluster.path("")]).fails(1, &["no data directory"]);
+    cluster.quorate(&["inspect", &cluster.path("")]).fails(1, &["not a node's data directory"]);
     cluster.quorate(&["queue", "create", "q", "--retain", "for:1h"]).ok();
     for body in ["done", "rotten body", "waits"] {
         cluster.quorate(&["publish", "q", body, "--key", "k"]).ok();

@@ -225,7 +225,7 @@ fn before_there_are_users_a_first_token_may_close_the_cluster() {
         )
         .run()
     };
-    run(None, &["queue", "list"]).fails(1, &["does not say who asks", "UNAUTHENTICATED", "--token-file"]);
+    run(None, &["queue", "list"]).fails(1, &["authentication required", "UNAUTHENTICATED", "--token-file"]);
     run(Some(&first), &["user", "create", "ben"]).fails(1, &["LAST_ADMIN"]);
     let ada = dir.join("ada.token");
     let to = ada.to_str().expect("a path in UTF-8");
@@ -235,7 +235,7 @@ fn before_there_are_users_a_first_token_may_close_the_cluster() {
     run(Some(&first), &["queue", "list"]).fails(1, &["UNAUTHENTICATED"]);
     run(Some(&ada), &["queue", "create", "q"]).ok();
     fs::set_permissions(&ada, fs::Permissions::from_mode(0o644)).expect("a mode");
-    run(Some(&ada), &["queue", "list"]).fails(2, &["everybody on this machine may read it"]);
+    run(Some(&ada), &["queue", "list"]).fails(2, &["the file is accessible to all users"]);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn dev_with_everything_on_says_how_to_use_it() {
     let commands: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("  ")).collect();
     assert_eq!(commands.len(), 3, "{told}");
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
-    let (_, chapter) = page.split_once("\n## Everything at once\n").expect("a chapter");
+    let (_, chapter) = page.split_once("\n## A secure development cluster\n").expect("a chapter");
     let (chapter, _) = chapter.split_once("\n## ").expect("another one after it");
     let [starts, uses] = &blocks(chapter)[..] else { panic!("two blocks") };
     assert_eq!(starts.commands, "quorate dev --secure");
@@ -274,7 +274,7 @@ fn dev_with_everything_on_says_how_to_use_it() {
     let shell = Command::of("sh", "", &["-e", "-c", &script]).env("PATH", Path::new(&path));
     let output = shell.current_dir(scratch.path()).run().ok();
     assert!(
-        output.stdout.contains("admin, by the token dev") && output.stdout.contains("hello"),
+        output.stdout.contains("admin, authenticated with the token dev") && output.stdout.contains("hello"),
         "{}",
         output.stdout
     );
@@ -296,7 +296,7 @@ fn a_context_stands_for_the_options_of_a_connection() {
     run(&["user", "create", "ada", "--admin", "--new-password", pw]).ok();
     run(&["queue", "list"]).fails(1, &["UNAUTHENTICATED"]);
     run(&["login", "--user", "ada", "--password-file", pw]).ok();
-    assert!(run(&["whoami"]).ok().stdout.starts_with("ada, by the token login-"));
+    assert!(run(&["whoami"]).ok().stdout.starts_with("ada, authenticated with the token login-"));
     run(&["queue", "create", "q"]).ok();
     // The token before it is of no use any more, and its file is gone.
     run(&["login", "--user", "ada", "--password-file", pw]).ok();

@@ -112,9 +112,9 @@ fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
     let first_term = stand_in.term;
     let first = format!("the entry at index {}", stand_in.last.index + 1);
     let later: [(u32, Vec<u8>, &str); 3] = [
-        (1, batch(2, vec![Op::Tick(Tick {})]), "it is of version 2, and this program reads version 1"),
-        (9, Vec::new(), "a kind that this program does not know"),
-        (2, b"\x7a\x01\x00".to_vec(), "fields that this program does not know"),
+        (1, batch(2, vec![Op::Tick(Tick {})]), "it has format version 2, but this build supports version 1"),
+        (9, Vec::new(), "a kind unknown to this build"),
+        (2, b"\x7a\x01\x00".to_vec(), "fields unknown to this build"),
     ];
     for (term, (kind, payload, why)) in (first_term + 1..).zip(later) {
         stand_in.send(kind, payload).expect_err("it is not taken");
@@ -147,7 +147,7 @@ fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
         "the entry at index {}",
         stand_in.last.index.max(stand_in.hello.tails[0].last.unwrap().index + 2)
     );
-    ended.fails(UNREADABLE, &["cannot be read", &at, "command 0 of it has no verb that this program knows"]);
+    ended.fails(UNREADABLE, &["cannot be read", &at, "its command 0 has no operation known to this build"]);
 }
 
 /// P10: also where nothing is written, and so no 64th entry comes.
@@ -181,7 +181,7 @@ fn a_version_that_is_not_read_is_the_end() {
     let ended = cluster.node(follower).wait_end(s(30));
     ended.fails(
         UNREADABLE,
-        &["what the cluster writes cannot be read", "it is of version 2", "upgrade this node"],
+        &["the cluster's data cannot be read", "it has format version 2", "upgrade this node"],
     );
     drop(cluster);
 
@@ -189,7 +189,8 @@ fn a_version_that_is_not_read_is_the_end() {
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: 7 })]));
     let ended = cluster.node(follower).wait_end(s(30));
-    ended.fails(UNREADABLE, &["it raises the cluster to version 7, and this program reads version 1"]);
+    ended
+        .fails(UNREADABLE, &["it raises the cluster to format version 7, but this build supports version 1"]);
 }
 
 /// `quorate cluster version`, and who is not taken in.
@@ -226,7 +227,7 @@ fn the_versions_of_the_members_are_shown_and_an_unfit_node_is_not_taken_in() {
     let status = answer.expect_err("it is not taken in");
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
     assert!(
-        status.message().contains("it reads versions 2 to 3, and the cluster is at version 1"),
+        status.message().contains("the node supports versions 2 to 3, but the cluster is at version 1"),
         "{status}"
     );
 }

@@ -100,7 +100,7 @@ fn a_watch_is_refused_like_a_look() {
     for wrong in ["99ms", "2h", "soon"] {
         cluster.quorate(&["stat", "q", "--watch", wrong]).fails(2, &[wrong]);
     }
-    cluster.quorate(&["stat", "--watch", "q"]).fails(2, &["names go before --watch"]);
+    cluster.quorate(&["stat", "--watch", "q"]).fails(2, &["put names before --watch"]);
 }
 
 /// The leader goes and comes back: the watch says so, and goes on.

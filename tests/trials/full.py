@@ -65,7 +65,7 @@ def trial(kind: str, sizes: list[int]):
         if sorted(sizes)[1] << 20 > PUBLISHED_BYTES_MAX:
             yield f"{confirmed} messages confirmed, disks {disks}, refused: {refused}", not refused
         else:
-            has_figures = re.search(r"^NO_SPACE: .*n\d has \d.* free of a reserve of \d", str(refused))
+            has_figures = re.search(r"^NO_SPACE: .*n\d has \d.* free \(reserve: \d", str(refused))
             yield f"{confirmed} messages confirmed, disks {disks}, then {refused}", bool(has_figures)
         length = nodes.stat("q")["length"]
         drain = nodes.command("receive", "q", "--count", str(length), "--body")

@@ -89,7 +89,7 @@ async fn only_a_change_that_may_have_been_made_is_unknown_when_no_leader_is_foun
         ];
         for error in errors {
             // By chance the deadline ends an attempt that is under way, and nobody knows what became of that.
-            let unknown = unknown || error.to_string().contains("does not answer in time");
+            let unknown = unknown || error.to_string().contains("timed out");
             assert_eq!(matches!(error, Error::Unknown { .. }), unknown, "{reason}: {error}");
             assert!(error.is_no_leader() && error.retryable() != unknown);
             assert!(error.action().contains("majority"), "{}", error.action());

@@ -166,7 +166,7 @@ mod tests {
         drop(unanswered);
         assert!(admits(1_200_000));
         let refused = admission.check_space("n1", room(12 << 10)).expect_err("too little").describe().message;
-        assert!(refused.contains("n1 has 12 KiB free of a reserve of 1024 KiB"), "{refused}");
+        assert!(refused.contains("n1 has 12 KiB free (reserve: 1024 KiB)"), "{refused}");
         // While another one takes over, half of what the disk has in reserve is there.
         let on_disk = |free_bytes| FreeSpace { bound: Bound::Volume, ..room(free_bytes) };
         assert!(admission.check_space("n1", on_disk(1 << 19)).is_ok());

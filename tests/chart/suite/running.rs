@@ -91,7 +91,7 @@ fn nodes_are_updated_and_their_number_changes() {
         trial.phase("three to five", 2).await;
         assert_eq!(voters(&kubernetes).await.len(), 5);
         let said = kubernetes.upgrade(&newer).await;
-        assert_eq!(said, "quorate-4 is no member any more\nquorate-3 is no member any more\n");
+        assert_eq!(said, "quorate-4 was removed from the cluster\nquorate-3 was removed from the cluster\n");
         trial.phase("five to three", 2).await;
         assert_eq!(voters(&kubernetes).await.len(), 3);
         kubernetes.upgrade(&five).await;

@@ -112,7 +112,10 @@ fn a_trace_that_is_not_wanted_any_more_goes_with_the_ticks_and_so_does_a_deleted
             })
             .expect("lawful");
         let refusal = refused(&world).to_string();
-        assert!(refusal.contains(if deleted { "no queue" } else { "keeps no trace" }), "{refusal}");
+        assert!(
+            refusal.contains(if deleted { "does not exist" } else { "tracing is not enabled" }),
+            "{refusal}"
+        );
         let table = [quorate_machine::tables::Table::Trace as u8];
         let rows = |world: &World| world.store.rows().filter(|(key, _)| key[..1] == table).count();
         assert!(rows(&world) > 0, "an entry does not go through all of it");

@@ -118,7 +118,7 @@ async fn new_bytes_are_refused_before_a_majority_is_full() {
     until("it is refused", || refusal(&nodes[lead]).is_some()).await;
     let why = refusal(&nodes[lead]).expect("just seen");
     for (follower, figure) in followers.iter().zip(["16 MiB", "32 MiB"]) {
-        let named = format!("n{} has {figure} free of a reserve of 64 MiB", follower.id);
+        let named = format!("n{} has {figure} free (reserve: 64 MiB)", follower.id);
         assert!(why.contains(&named), "{why}");
     }
     nodes[lead].serves().await; // what is proposed all the same goes on: settles make room
