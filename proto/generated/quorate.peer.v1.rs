@@ -3,7 +3,7 @@
 pub struct LogId {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Node that led the term.
+    /// Id of the leader in that term.
     #[prost(uint64, tag = "2")]
     pub node: u64,
     #[prost(uint64, tag = "3")]
@@ -18,7 +18,7 @@ pub struct Vote {
     #[prost(bool, tag = "3")]
     pub committed: bool,
 }
-/// Who speaks to whom. A receiver refuses what is not meant for it.
+/// Sender and intended recipient. A node rejects requests addressed to another.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Route {
     #[prost(bytes = "bytes", tag = "1")]
@@ -32,7 +32,7 @@ pub struct Route {
     #[prost(uint32, tag = "5")]
     pub shard: u32,
 }
-/// The versions of entries and state that a node's program reads and writes.
+/// Format versions of log entries and state that a node can read and write.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Versions {
     #[prost(uint32, tag = "1")]
@@ -44,26 +44,25 @@ pub struct Versions {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HelloRequest {
-    /// Name of the asking node.
+    /// Name of the calling node.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Empty while the asking node is new.
+    /// Empty until the caller has joined a cluster.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub node_id: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub incarnation: ::prost::bytes::Bytes,
-    /// Index of a membership that the asking node was in.
+    /// Log index of a membership that included the caller.
     #[prost(uint64, tag = "5")]
     pub joined_at: u64,
     #[prost(message, optional, tag = "6")]
     pub versions: ::core::option::Option<Versions>,
-    /// From a leader: the version that is active. Whoever cannot read it ends.
+    /// Active format version, sent by leaders. A node that cannot read it exits.
     #[prost(uint32, tag = "7")]
     pub active_version: u32,
-    /// Where the node is, if it knows: host:port, as the others and clients reach
-    /// it.
+    /// Advertised peer and client addresses (host:port) of the caller, if known.
     #[prost(string, tag = "8")]
     pub peer_addr: ::prost::alloc::string::String,
     #[prost(string, tag = "9")]
@@ -73,7 +72,7 @@ pub struct HelloRequest {
 pub struct HelloResponse {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Empty while the node is new.
+    /// Empty until the node has joined a cluster.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster_id: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
@@ -83,16 +82,16 @@ pub struct HelloResponse {
     /// The last log id of each shard.
     #[prost(message, repeated, tag = "5")]
     pub tails: ::prost::alloc::vec::Vec<ShardTail>,
-    /// The members the node knows of; empty while it is new.
+    /// Members known to the node; empty until it has joined a cluster.
     #[prost(message, repeated, tag = "6")]
     pub members: ::prost::alloc::vec::Vec<Member>,
     /// host:port of the client API.
     #[prost(string, tag = "7")]
     pub client_addr: ::prost::alloc::string::String,
-    /// host:port, as the others reach it; empty if it does not know.
+    /// Advertised peer address (host:port); empty if unknown.
     #[prost(string, tag = "10")]
     pub peer_addr: ::prost::alloc::string::String,
-    /// The asking node is in no later membership any more.
+    /// Whether the caller has been removed from the cluster.
     #[prost(bool, tag = "8")]
     pub removed: bool,
     #[prost(message, optional, tag = "9")]
@@ -117,7 +116,7 @@ pub struct Member {
     pub client_addr: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "5")]
     pub incarnation: ::prost::bytes::Bytes,
-    /// As the node said last.
+    /// Format versions that the node last reported.
     #[prost(message, optional, tag = "6")]
     pub versions: ::core::option::Option<Versions>,
 }
@@ -125,10 +124,10 @@ pub struct Member {
 pub struct AdoptRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
-    /// Who the receiver becomes.
+    /// Node id assigned to the receiver.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// Incarnation the receiver reported in its hello.
+    /// Incarnation that the receiver reported in Hello.
     #[prost(bytes = "bytes", tag = "3")]
     pub incarnation: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "4")]
@@ -142,7 +141,7 @@ pub struct JoinRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "2")]
     pub incarnation: ::prost::bytes::Bytes,
-    /// host:port, as the members reach it.
+    /// Advertised peer and client addresses (host:port) of the new node.
     #[prost(string, tag = "3")]
     pub peer_addr: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
@@ -154,13 +153,13 @@ pub struct JoinRequest {
 pub struct JoinResponse {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
-    /// Who the new node is from now on; 0 if whoever answers does not lead.
+    /// Id assigned to the new node; 0 if the responder is not the leader.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// Peer API of the leader if somebody else leads; empty if nobody is known.
+    /// Peer address of the leader if it is another node; empty if unknown.
     #[prost(string, tag = "3")]
     pub leader_addr: ::prost::alloc::string::String,
-    /// Index of a membership that the new node is in.
+    /// Log index of a membership that includes the new node.
     #[prost(uint64, tag = "4")]
     pub joined_at: u64,
 }
@@ -183,7 +182,7 @@ pub struct VoteResponse {
     pub granted: bool,
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogId>,
-    /// The voter's wall clock, in milliseconds since 1970.
+    /// The voter's wall clock, in Unix milliseconds.
     #[prost(uint64, tag = "4")]
     pub clock_ms: u64,
 }
@@ -191,7 +190,7 @@ pub struct VoteResponse {
 pub struct Entry {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<LogId>,
-    /// The kinds of storage/log: 0 blank, 1 commands, 2 membership.
+    /// Entry kind, as stored in the log: 0 blank, 1 commands, 2 membership.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "3")]
@@ -209,14 +208,15 @@ pub struct AppendRequest {
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(message, optional, tag = "5")]
     pub committed: ::core::option::Option<LogId>,
-    /// In heartbeats: the checkpoint that the sender wants to compare.
+    /// Heartbeats only: the checkpoint whose digest the sender wants to compare.
     #[prost(message, optional, tag = "10")]
     pub checkpoint: ::core::option::Option<Checkpoint>,
-    /// In heartbeats: the receiver has something else here than the others.
+    /// Heartbeats only: a checkpoint at which the receiver's state has diverged
+    /// from the other replicas.
     #[prost(message, optional, tag = "11")]
     pub differs: ::core::option::Option<Checkpoint>,
 }
-/// The digest of a replica's state after an entry.
+/// Digest of a replica's state after applying a log entry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Checkpoint {
     #[prost(uint64, tag = "1")]
@@ -226,11 +226,11 @@ pub struct Checkpoint {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
-    /// To heartbeats: the checkpoint that was asked for, or the newest.
+    /// Heartbeat responses only: the requested checkpoint, or the newest.
     #[prost(message, optional, tag = "10")]
     pub checkpoint: ::core::option::Option<Checkpoint>,
-    /// In answers to heartbeats. They come without a result if there is none in
-    /// time, as while the follower's disk hangs.
+    /// Heartbeat responses only. Sent without a result if none is ready in time,
+    /// such as while the follower's disk is stalled.
     #[prost(message, optional, tag = "4")]
     pub report: ::core::option::Option<Report>,
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3")]
@@ -240,10 +240,10 @@ pub struct AppendResponse {
 pub mod append_response {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// Everything up to here matches and is on disk; no id means nothing yet.
+        /// The log matches and is on disk up to this id; no id means nothing yet.
         #[prost(message, tag = "1")]
         Matched(super::Matched),
-        /// The follower has something else at this log id.
+        /// The follower's log conflicts at this log id.
         #[prost(message, tag = "2")]
         Conflict(super::LogId),
         /// The follower has seen a higher vote.
@@ -251,28 +251,28 @@ pub mod append_response {
         HigherVote(super::Vote),
     }
 }
-/// What a node says of its disk, and whether it is to lead.
+/// A node's disk health and eligibility for leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Report {
-    /// Bytes that can still be stored, and bytes of these that are kept for what
-    /// makes room.
+    /// Available bytes, and the part reserved for operations that free space.
     #[prost(uint64, tag = "1")]
     pub free_bytes: u64,
     #[prost(uint64, tag = "2")]
     pub reserve_bytes: u64,
-    /// A store of it waits for room.
+    /// Whether writes are blocked until disk space is available.
     #[prost(bool, tag = "3")]
     pub waiting: bool,
-    /// For so long nothing of what waits for the log's disk got there.
+    /// How long pending log writes have made no progress, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub stalled_ms: u64,
-    /// It was asked to let others lead.
+    /// Whether the node is drained and avoids leadership.
     #[prost(bool, tag = "5")]
     pub drained: bool,
-    /// Its wall clock, in milliseconds since 1970.
+    /// The node's wall clock, in Unix milliseconds.
     #[prost(uint64, tag = "6")]
     pub clock_ms: u64,
-    /// Index of the last entry of its log. It need not be the leader's entry.
+    /// Index of the node's last log entry, which may differ from the leader's
+    /// entry at that index.
     #[prost(uint64, tag = "7")]
     pub last_index: u64,
 }
@@ -292,7 +292,7 @@ pub mod snapshot_request {
     pub enum Part {
         #[prost(message, tag = "1")]
         Head(super::SnapshotHead),
-        /// Rows of the state in key order; each chunk is checked on its own.
+        /// State rows in key order; each chunk is verified independently.
         #[prost(bytes, tag = "2")]
         Chunk(::prost::bytes::Bytes),
         #[prost(message, tag = "3")]
@@ -307,20 +307,21 @@ pub struct SnapshotHead {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<LogId>,
-    /// The last membership, as the log holds it, with its log id.
+    /// The latest membership as encoded in the log, with its log id.
     #[prost(bytes = "bytes", tag = "4")]
     pub membership: ::prost::bytes::Bytes,
-    /// The version that it takes to read the state.
+    /// Format version required to read the state.
     #[prost(uint32, tag = "5")]
     pub version: u32,
-    /// About how much room the rows take at the receiver, which refuses what it
-    /// has no room for: RESOURCE_EXHAUSTED.
+    /// Estimated disk space needed at the receiver, which responds with
+    /// RESOURCE_EXHAUSTED if it has too little.
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
-    /// Nothing follows: the sender has lost a stream, and asks what has arrived.
+    /// Progress query after a broken stream: no chunks follow, and the response
+    /// reports what has arrived.
     #[prost(bool, tag = "7")]
     pub asks: bool,
-    /// Not empty: the chunks follow those that have this digest.
+    /// If set, resumes a transfer after the chunks that have this digest.
     #[prost(bytes = "bytes", tag = "8")]
     pub resumes: ::prost::bytes::Bytes,
 }
@@ -336,7 +337,7 @@ pub struct SnapshotEnd {
 pub struct SnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
-    /// For a sender that asks: the digest of the chunks that have arrived, if any.
+    /// Response to a progress query: digest of the chunks received so far, if any.
     #[prost(bytes = "bytes", tag = "2")]
     pub arrived: ::prost::bytes::Bytes,
 }
@@ -367,7 +368,7 @@ pub struct PeerStatusResponse {
 pub struct PeerReplica {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// leader, follower, learner or candidate
+    /// One of leader, follower, learner or candidate.
     #[prost(string, tag = "2")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
@@ -390,16 +391,16 @@ pub struct PeerReplica {
     pub disk_free: u64,
     #[prost(message, optional, tag = "12")]
     pub report: ::core::option::Option<Report>,
-    /// ok, low, short, waiting or stalled
+    /// One of ok, low, short, waiting or stalled.
     #[prost(string, tag = "13")]
     pub disk: ::prost::alloc::string::String,
-    /// The wall clock of the node, in milliseconds since 1970.
+    /// The node's wall clock, in Unix milliseconds.
     #[prost(uint64, tag = "14")]
     pub clock_ms: u64,
-    /// How often the cluster went on without most of its members.
+    /// Number of times the cluster was recovered after losing its majority.
     #[prost(uint64, tag = "15")]
     pub data_loss_epoch: u64,
-    /// Bytes of the file of the state, and of its pages that are free.
+    /// Size of the state file and of its free pages.
     #[prost(uint64, tag = "16")]
     pub state_bytes: u64,
     #[prost(uint64, tag = "17")]
@@ -416,7 +417,7 @@ pub struct PeerRecoverResponse {}
 pub struct PeerDrainRequest {
     #[prost(message, optional, tag = "1")]
     pub route: ::core::option::Option<Route>,
-    /// False: it may lead again.
+    /// True drains the node; false lets it become leader again.
     #[prost(bool, tag = "2")]
     pub drained: bool,
 }
@@ -426,10 +427,10 @@ pub struct PeerDrainResponse {}
 pub struct UpkeepRequest {
     #[prost(message, optional, tag = "1")]
     pub route: ::core::option::Option<Route>,
-    /// The same id again asks how far it is.
+    /// Operation id. Resend the same id to poll progress.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// False: it compacts.
+    /// True scrubs; false compacts.
     #[prost(bool, tag = "3")]
     pub scrubs: bool,
     #[prost(uint64, tag = "4")]
@@ -439,10 +440,10 @@ pub struct UpkeepRequest {
 pub struct UpkeepResponse {
     #[prost(bool, tag = "1")]
     pub done: bool,
-    /// Given back, or checked.
+    /// Bytes reclaimed by compaction or checked by scrubbing.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// Why it was not done; empty: nothing went wrong.
+    /// Error message; empty if there was no error.
     #[prost(string, tag = "3")]
     pub problem: ::prost::alloc::string::String,
 }
@@ -457,7 +458,7 @@ pub mod peer_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Node to node. Not for clients: it may change with every version.
+    /// Internal node-to-node API. Not for clients: it may change in any release.
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -538,7 +539,7 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The first call on every connection. Both sides learn whom they talk to.
+        /// Handshake, the first call on every connection. Exchanges node identities.
         pub async fn hello(
             &mut self,
             request: impl tonic::IntoRequest<super::HelloRequest>,
@@ -560,7 +561,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Hello"));
             self.inner.unary(req, path, codec).await
         }
-        /// Forms a cluster: tells a new node who it is.
+        /// Bootstraps a cluster by assigning a new node its identity.
         pub async fn adopt(
             &mut self,
             request: impl tonic::IntoRequest<super::AdoptRequest>,
@@ -582,8 +583,8 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Adopt"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks for membership: for a new node, of the leader. FAILED_PRECONDITION
-        /// means that asking again does not help.
+        /// Asks the leader to admit a new node. FAILED_PRECONDITION is permanent and
+        /// should not be retried.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
@@ -645,7 +646,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "PreVote"));
             self.inner.unary(req, path, codec).await
         }
-        /// Replication: one long stream for each follower and shard.
+        /// Log replication: one long-lived stream per follower and shard.
         pub async fn append(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
@@ -670,7 +671,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Append"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Heartbeats, on a connection of their own.
+        /// Heartbeats, sent on a dedicated connection.
         pub async fn heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendRequest>,
@@ -740,7 +741,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "TransferLeader"));
             self.inner.unary(req, path, codec).await
         }
-        /// This node's own replicas.
+        /// Returns the status of this node's replicas.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::PeerStatusRequest>,
@@ -765,7 +766,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Status"));
             self.inner.unary(req, path, codec).await
         }
-        /// This node is to let others lead, or may lead again.
+        /// Drains this node so that it avoids leadership, or undoes the drain.
         pub async fn drain(
             &mut self,
             request: impl tonic::IntoRequest<super::PeerDrainRequest>,
@@ -790,7 +791,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Drain"));
             self.inner.unary(req, path, codec).await
         }
-        /// This node is to go on alone, since most of the others are lost.
+        /// Forces this node to continue alone after the loss of a majority.
         pub async fn recover(
             &mut self,
             request: impl tonic::IntoRequest<super::PeerRecoverRequest>,
@@ -815,7 +816,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Peer", "Recover"));
             self.inner.unary(req, path, codec).await
         }
-        /// This node is to compact or scrub its files, or to say how far it is.
+        /// Starts compacting or scrubbing this node's files, or polls the progress.
         pub async fn upkeep(
             &mut self,
             request: impl tonic::IntoRequest<super::UpkeepRequest>,
@@ -852,18 +853,18 @@ pub mod peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
-        /// The first call on every connection. Both sides learn whom they talk to.
+        /// Handshake, the first call on every connection. Exchanges node identities.
         async fn hello(
             &self,
             request: tonic::Request<super::HelloRequest>,
         ) -> std::result::Result<tonic::Response<super::HelloResponse>, tonic::Status>;
-        /// Forms a cluster: tells a new node who it is.
+        /// Bootstraps a cluster by assigning a new node its identity.
         async fn adopt(
             &self,
             request: tonic::Request<super::AdoptRequest>,
         ) -> std::result::Result<tonic::Response<super::AdoptResponse>, tonic::Status>;
-        /// Asks for membership: for a new node, of the leader. FAILED_PRECONDITION
-        /// means that asking again does not help.
+        /// Asks the leader to admit a new node. FAILED_PRECONDITION is permanent and
+        /// should not be retried.
         async fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,
@@ -882,12 +883,12 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Replication: one long stream for each follower and shard.
+        /// Log replication: one long-lived stream per follower and shard.
         async fn append(
             &self,
             request: tonic::Request<tonic::Streaming<super::AppendRequest>>,
         ) -> std::result::Result<tonic::Response<Self::AppendStream>, tonic::Status>;
-        /// Heartbeats, on a connection of their own.
+        /// Heartbeats, sent on a dedicated connection.
         async fn heartbeat(
             &self,
             request: tonic::Request<super::AppendRequest>,
@@ -906,7 +907,7 @@ pub mod peer_server {
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
         >;
-        /// This node's own replicas.
+        /// Returns the status of this node's replicas.
         async fn status(
             &self,
             request: tonic::Request<super::PeerStatusRequest>,
@@ -914,7 +915,7 @@ pub mod peer_server {
             tonic::Response<super::PeerStatusResponse>,
             tonic::Status,
         >;
-        /// This node is to let others lead, or may lead again.
+        /// Drains this node so that it avoids leadership, or undoes the drain.
         async fn drain(
             &self,
             request: tonic::Request<super::PeerDrainRequest>,
@@ -922,7 +923,7 @@ pub mod peer_server {
             tonic::Response<super::PeerDrainResponse>,
             tonic::Status,
         >;
-        /// This node is to go on alone, since most of the others are lost.
+        /// Forces this node to continue alone after the loss of a majority.
         async fn recover(
             &self,
             request: tonic::Request<super::PeerRecoverRequest>,
@@ -930,13 +931,13 @@ pub mod peer_server {
             tonic::Response<super::PeerRecoverResponse>,
             tonic::Status,
         >;
-        /// This node is to compact or scrub its files, or to say how far it is.
+        /// Starts compacting or scrubbing this node's files, or polls the progress.
         async fn upkeep(
             &self,
             request: tonic::Request<super::UpkeepRequest>,
         ) -> std::result::Result<tonic::Response<super::UpkeepResponse>, tonic::Status>;
     }
-    /// Node to node. Not for clients: it may change with every version.
+    /// Internal node-to-node API. Not for clients: it may change in any release.
     #[derive(Debug)]
     pub struct PeerServer<T> {
         inner: Arc<T>,
