@@ -76,11 +76,13 @@ fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
 }
 
 #[test]
+#[ignore = "full tier: downloads gRPC for Python"]
 fn a_python_client_made_from_the_proto_files_loses_nothing_and_does_nothing_twice_when_the_leader_dies() {
     run_while(|cluster, leader| cluster.kill(leader));
 }
 
 #[test]
+#[ignore = "full tier: downloads gRPC for Python"]
 fn a_python_client_made_from_the_proto_files_leaves_a_leader_that_goes_silent() {
     run_while(|cluster, leader| cluster.node(leader).freeze());
 }

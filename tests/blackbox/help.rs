@@ -65,6 +65,7 @@ fn every_page_has_examples_and_its_own_options_first() {
 
 /// The examples are about the scene; those of a page find it as nobody has touched it.
 #[test]
+#[ignore = "full tier: slow"]
 fn every_example_of_every_page_runs() {
     let mut pages = pages();
     // Versions count from 1 in a new cluster, which one example shows; and a member that is removed is gone.
@@ -80,7 +81,6 @@ fn every_example_of_every_page_runs() {
         NAME_POSITIONS.contains(&name.as_str()) || name == RECOVERS || is_about_users(&name)
     };
     let (apart, together): (Vec<&Page>, Vec<&Page>) = pages.iter().partition(apart);
-    // One cluster at a time: tests take turns.
     let mut wrong: Vec<String> = {
         let mut stage = Stage::new();
         together.into_iter().flat_map(|page| stage.run(page)).collect()

@@ -50,12 +50,13 @@ fn half_sent_requests_take_a_bounded_amount_of_memory_and_hold_up_nobody() {
         let channel =
             Endpoint::from_shared(address).expect("an address").connect().await.expect("a connection");
         let calls: Vec<_> = (0..60).map(|_| tokio::spawn(half_send(channel.clone(), LONG))).collect();
-        let mut peak = 0;
-        // The calls that get no memory are rejected after a wait. Small requests are served meanwhile.
+        let (mut peak, began) = (0, std::time::Instant::now());
+        // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served meanwhile.
         until("half of the calls to be rejected", s(60), || {
             peak = peak.max(anonymous(node).saturating_sub(before));
             cluster.quorate(&["publish", "q", "small"]).ok();
-            (calls.iter().filter(|call| call.is_finished()).count() >= 30).then_some(())
+            let rejected = calls.iter().filter(|call| call.is_finished()).count();
+            (rejected >= 30 && began.elapsed() > s(7)).then_some(())
         });
         assert!(peak > LONG as u64 / 2, "nothing was gathered: {peak} bytes");
         assert!(peak < HALF_SENT_BOUND, "the node took {} MiB", peak / MIB);

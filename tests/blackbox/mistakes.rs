@@ -211,7 +211,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
     (
         &["queue", "create", "x", "--lease", "10ms"],
         1,
-        &["must be between 100 and", "correct --lease (100ms to 12h); `quorate queue create --help`"],
+        &["must be between 100 and", "correct --lease (100ms to 12h); see `quorate queue create --help`"],
     ),
     (
         &["queue", "create", "x", "--per-key-inflight", "4"],

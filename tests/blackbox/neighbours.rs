@@ -156,6 +156,7 @@ fn rate_beside(cluster: &Cluster, deed: Deed, flags: &[&str]) -> f64 {
 
 /// Stalled readers and connection floods must not exhaust the node's send buffers or accept backlog.
 #[test]
+#[ignore = "full tier: slow"]
 fn a_hostile_client_takes_bounded_memory_and_others_are_served() {
     for (name, deed) in DEEDS {
         let rate = rate_beside(&cluster(), deed, &["--rate", "500", "--seconds", "3"]);

@@ -50,6 +50,7 @@ fn bash_completes_verbs_options_and_values() {
 }
 
 #[test]
+#[ignore = "full tier: slow"]
 fn every_verb_has_a_page_that_man_can_show() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dir = scratch.path().join("man1");

@@ -170,7 +170,7 @@ async fn a_refusal_and_an_end_that_nobody_asked_for_are_errors() {
     let outcome = Run::publish(&of(Fault::Refuse), load()).await.unwrap().finish().await;
     assert_eq!((outcome.published.errors, outcome.published.error.as_deref()), (1, Some("publishing: full")));
     let outcome = Run::pipeline(&of(Fault::End), load()).await.unwrap().finish().await;
-    assert_eq!(outcome.received.error.as_deref(), Some("receiving: the consumer has come to its end"));
+    assert_eq!(outcome.received.error.as_deref(), Some("receiving: the consumer ended unexpectedly"));
     assert!(outcome.findings.missing > 0);
 }
 

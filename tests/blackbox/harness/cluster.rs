@@ -154,7 +154,10 @@ impl Cluster {
             applied: number(line, "applied"),
             digest: text(line, "digest"),
         };
-        self.quorate(&["cluster", "status", "-o", "json"]).ok().lines().iter().map(replica).collect()
+        // On a busy machine a member may answer too late once, and the quorum seems lost.
+        let ask =
+            || Some(self.quorate(&["cluster", "status", "-o", "json"])).filter(|status| status.code == 0);
+        until("a status with a quorum", s(60), ask).lines().iter().map(replica).collect()
     }
 
     /// Up to which index each member that answers has forgotten its log, by name; `cluster status` does not

@@ -40,23 +40,27 @@ use tokio::runtime::Runtime;
 
 /// The command under test.
 pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-/// Between two looks at a condition.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// The shortest and the longest pause between two checks of a condition.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(200);
 
 /// The root of the repository.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the member is node/cli")
 }
 
-/// Looks again and again until `look` gives something; panics with what was waited for after `patience`.
-pub fn until<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + patience;
+/// Polls until `check` returns something. After `timeout` it panics, and names `what` it waited for.
+pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
     loop {
-        if let Some(found) = look() {
+        // Read before the check, so that a slow machine gets one last check after the timeout.
+        let waited = began.elapsed();
+        if let Some(found) = check() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {patience:?} in vain for this: {what}");
-        thread::sleep(LOOK_INTERVAL);
+        assert!(waited < timeout, "timed out after {timeout:?} waiting for: {what}");
+        // Many checks start a process, which takes CPU time from the cluster that is waited for.
+        thread::sleep((waited / 8).clamp(POLL_MIN, POLL_MAX));
     }
 }
 

@@ -15,9 +15,8 @@ pub fn tidy() -> bool {
 
 /// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
 pub fn check() -> bool {
-    // The two that are skipped measure the model's coverage, over thousands of cases.
-    let tests = "--lib --bins --test machine --test model \
-                 -- --skip the_search_meets_every_case --skip every_obstacle_is_cured";
+    // The two that are skipped fill entries to their limits, which takes minutes.
+    let tests = "--lib --bins --test machine --test model -- --skip touches_more_rows_than";
     lint::format()
         && tidy()
         && step("unit and state-machine tests", || {
@@ -50,6 +49,9 @@ pub fn full() -> bool {
     let done = [
         lint::everything_else(),
         build(PRODUCT) && step("slow product tests", || ignored(PRODUCT)),
+        step("more model cases", || {
+            run(runner(PRODUCT, "full").args(["--test", "model"]).env("QUORATE_CASES", "1000"))
+        }),
         build(SIMULATOR) && step("slow simulator tests", || ignored(SIMULATOR)),
         step("fresh seeds", || soak(&fresh_seeds(100))),
         step("fuzzers", || fuzz::run("10")),

@@ -40,7 +40,7 @@ const CASES_COUNTED: usize = 2000;
 
 fn cases() -> u32 {
     let given = |name| std::env::var(name).ok().and_then(|cases| cases.parse().ok());
-    given("QUORATE_CASES").or_else(|| given("PROPTEST_CASES")).unwrap_or(1000)
+    given("QUORATE_CASES").or_else(|| given("PROPTEST_CASES")).unwrap_or(250)
 }
 
 /// All rows as one byte string, and back: what a snapshot does.
@@ -291,6 +291,7 @@ proptest! {
 
 /// Each obstacle comes up among some histories, which are always the same.
 #[test]
+#[ignore = "full tier: slow"]
 fn every_obstacle_is_cured() {
     let (mut runner, entries, mut met) = (TestRunner::deterministic(), entries(), Tally::new());
     for _ in 0..CASES_COUNTED / 4 {
@@ -307,6 +308,7 @@ fn every_obstacle_is_cured() {
 /// A search that never meets a case proves nothing about it: each of these must come up, with the same seed
 /// always. That the machine does as the model in each of them is the other test's affair.
 #[test]
+#[ignore = "full tier: slow"]
 fn the_search_meets_every_case() {
     let mut runner = TestRunner::deterministic();
     let entries = entries();

@@ -49,8 +49,14 @@ fn operations() -> Vec<String> {
 
 /// Rust names are not stored, so a type may be renamed. The golden file keeps the name it was released with.
 fn with_released_names(field: &str) -> String {
-    const RELEASED: [(&str, &str); 5] =
-        [("Op", "Verb"), ("op", "verb"), ("Actor", "By"), ("RecordAudit", "Note"), ("Tombstone", "Former")];
+    const RELEASED: [(&str, &str); 6] = [
+        ("tombstones", "formers"),
+        ("Op", "Verb"),
+        ("op", "verb"),
+        ("Actor", "By"),
+        ("RecordAudit", "Note"),
+        ("Tombstone", "Former"),
+    ];
     let released = |part: &str| {
         let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
         let old = RELEASED.iter().find(|(new, _)| *new == word).map_or(word, |(_, old)| old);
