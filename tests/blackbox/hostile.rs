@@ -51,7 +51,8 @@ fn half_sent_requests_take_a_bounded_amount_of_memory_and_hold_up_nobody() {
             Endpoint::from_shared(address).expect("an address").connect().await.expect("a connection");
         let calls: Vec<_> = (0..60).map(|_| tokio::spawn(half_send(channel.clone(), LONG))).collect();
         let (mut peak, began) = (0, std::time::Instant::now());
-        // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served meanwhile.
+        // Calls that get no memory are rejected, some after a wait of 5 s. Small requests are served
+        // meanwhile.
         until("half of the calls to be rejected", s(60), || {
             peak = peak.max(anonymous(node).saturating_sub(before));
             cluster.quorate(&["publish", "q", "small"]).ok();

@@ -54,6 +54,7 @@ mod recovery;
 mod refusals;
 mod requests;
 mod routes;
+mod saved_files;
 mod scene;
 mod schedules;
 mod second_edge;

@@ -61,7 +61,8 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
     let text = quorate_tls::secret(path).map_err(|e| {
         Failure::usage(e.to_string(), "specify a token or password file that other users cannot read")
     })?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    let empty = || Failure::usage(format!("{} is empty", path.display()), "put the secret on its first line");
+    quorate_terms::text::first_line(&text).map(str::to_owned).ok_or_else(empty)
 }
 
 /// A password: the first line of a file, or what is typed at the terminal, which does not show it.

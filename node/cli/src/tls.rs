@@ -133,7 +133,7 @@ pub(super) fn sign(
     let cluster = uris.iter().find_map(|uri| names::cluster(uri));
     let cluster =
         cluster.ok_or_else(|| no_authority(&format!("{} does not contain a cluster name", ca.display())))?;
-    let pem = fs::read_to_string(ca.with_extension("key")).map_err(|e| no_authority(&e.to_string()))?;
+    let pem = quorate_tls::text_file(&ca.with_extension("key")).map_err(|e| no_authority(&e.to_string()))?;
     let ca_key = KeyPair::from_pem(&pem).map_err(unmade)?;
     let issuer = Issuer::new(authority(cluster, 1)?, ca_key);
 

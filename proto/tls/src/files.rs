@@ -3,12 +3,16 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_terms::text;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// What others than the owner and its group may do with a file.
 const MODE_OF_OTHERS: u32 = 0o007;
+
+/// Far above the largest bundle of CA certificates.
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A file that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,10 +40,35 @@ pub struct Identity {
     pub key: PathBuf,
 }
 
+fn read(path: &Path) -> Result<String, text::Error> {
+    text::read(std::fs::File::open(path).map_err(text::Error::Io)?, FILE_BYTES_MAX)
+}
+
+/// The text of a small file, such as a key set.
+///
+/// # Errors
+/// It cannot be read, is too large or is not UTF-8.
+pub fn text_file(path: &Path) -> Result<String, Error> {
+    read(path).map_err(|e| Error::of(path, e))
+}
+
+/// The text of a PEM file. Comments around its blocks may be in any 8-bit encoding.
+fn pem(path: &Path) -> Result<String, Error> {
+    let Err(text::Error::NotUtf8 { .. }) = read(path) else { return text_file(path) };
+    let bytes = std::fs::read(path).map_err(|e| Error::of(path, e))?;
+    let text = text::decode(String::from_utf8_lossy(&bytes).as_bytes()).map_err(|e| Error::of(path, e))?;
+    match text.contains("-----BEGIN ") {
+        true => Ok(text),
+        false => Err(Error::of(path, "the file is binary, probably DER or PKCS#12; convert it to PEM")),
+    }
+}
+
 /// The certificates of a file; there is one at least.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |problem| Error::of(path, problem);
-    let found = CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<Vec<_>, _>>();
+    // Concatenated files may each have a byte order mark.
+    let text = pem(path)?.replace('\u{feff}', "");
+    let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     match found.map_err(failed)? {
         none if none.is_empty() => Err(Error::of(path, "no certificate found in the file")),
         found => Ok(found),
@@ -60,13 +89,17 @@ fn check_mode(path: &Path) -> Result<(), Error> {
 /// It cannot be read, or others may read it, too.
 pub fn secret(path: &Path) -> Result<String, Error> {
     check_mode(path)?;
-    std::fs::read_to_string(path).map_err(|e| Error::of(path, e))
+    text_file(path)
 }
 
 /// The first key of a file.
 pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     check_mode(path)?;
-    PrivateKeyDer::from_pem_file(path).map_err(|e| Error::of(path, e))
+    let text = pem(path)?;
+    if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(Error::of(path, "the private key is encrypted; decrypt it with `openssl pkey`"));
+    }
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|e| Error::of(path, e))
 }
 
 /// The certificates of those who may sign others.
@@ -76,4 +109,36 @@ pub(crate) fn roots(path: &Path) -> Result<RootCertStore, Error> {
         roots.add(certificate).map_err(|e| Error::of(path, e))?;
     }
     Ok(roots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        file
+    }
+
+    #[test]
+    fn files_from_windows_give_the_same_certificates_and_secrets() {
+        let clean = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
+        let read = |bytes: &[u8]| certificates(file(bytes).path()).unwrap();
+        assert_eq!(read(saved.repeat(2).as_bytes()), read(clean.repeat(2).as_bytes()));
+        assert_eq!(read(&[b"caf\xe9\n", clean.as_bytes()].concat()).len(), 1);
+        assert_eq!(secret(file("\u{feff}token\r\n").path()).unwrap(), "token\n");
+    }
+
+    #[test]
+    fn unusable_keys_name_the_cause() {
+        for (bytes, cause) in [
+            (&b"-----BEGIN ENCRYPTED PRIVATE KEY-----\n"[..], "is encrypted"),
+            (b"\x30\x82\x01\xff", "DER"),
+            (b"\xff\xfe-\0", "UTF-16"),
+        ] {
+            assert!(key(file(bytes).path()).unwrap_err().problem.contains(cause), "{cause}");
+        }
+    }
 }

@@ -18,7 +18,7 @@ pub use accepted::Accepted;
 pub use acceptor::Acceptor;
 pub use connector::Connector;
 pub use explain::explain;
-pub use files::{Error, Identity, secret};
+pub use files::{Error, Identity, secret, text_file};
 pub use live::Live;
 
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! `quorate import`: applies a definitions file to the cluster.
 
+use std::fs::File;
+
 use quorate_client::{Client, Error, NewUser, Start};
+use quorate_terms::text;
 use serde_json::json;
 
 use super::document::Document;
@@ -61,11 +64,18 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
     }
 }
 
+/// Far above an export of the most queues that a cluster may have.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
 fn read(file: &str) -> Result<Document, Failure> {
-    let text =
-        if file == "-" { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(file) };
-    let text =
-        text.map_err(|why| Failure::usage(format!("failed to read {file}: {why}"), "check the path"))?;
+    let text = match file {
+        "-" => text::read(std::io::stdin(), FILE_BYTES_MAX),
+        _ => File::open(file).map_err(text::Error::Io).and_then(|file| text::read(file, FILE_BYTES_MAX)),
+    };
+    let text = text.map_err(|why| {
+        let action = if matches!(why, text::Error::Io(_)) { "check the path" } else { "correct the file" };
+        Failure::usage(format!("failed to read {file}: {why}"), action)
+    })?;
     let wrong =
         |why| Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the format");
     serde_saphyr::from_str(&text).map_err(wrong)

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use quorate_terms::limits::BODY_BYTES_MAX;
+use quorate_terms::text;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, BufReader};
 
 use crate::Failure;
@@ -43,6 +44,7 @@ pub(crate) struct Input {
     partial: BytesMut,
     lines: u64,
     form: Form,
+    skips_blank_lines: bool,
 }
 
 impl Input {
@@ -66,11 +68,42 @@ impl Input {
             _ => "standard input".to_owned(),
         };
         let form = if body.is_some() { Form::Whole } else { form };
-        Ok(Self { reader, name, partial: BytesMut::new(), lines: 0, form })
+        Ok(Self {
+            reader,
+            name,
+            partial: BytesMut::new(),
+            lines: 0,
+            form,
+            skips_blank_lines: form == Form::Jsonl,
+        })
     }
 
     /// The next message; `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Line>, Failure> {
+        while let Some(mut line) = self.next_raw().await? {
+            if self.form == Form::Whole {
+                return Ok(Some(line));
+            }
+            let body = text::without_line_end(&line.body);
+            let body = if line.number == 1 { text::without_bom(body) } else { Ok(body) }.map_err(|why| {
+                let action = "convert the file, or publish it as one message with --format whole";
+                Failure::new(format!("failed to read {}: {why}", self.name), action)
+            })?;
+            line.body = line.body.slice_ref(body);
+            if !(self.skips_blank_lines && line.body.trim_ascii().is_empty()) {
+                return Ok(Some(line));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Blank lines are skipped from now on: each line has to be JSON.
+    pub(crate) fn expect_json(&mut self) {
+        self.skips_blank_lines = true;
+    }
+
+    /// The next line with its end.
+    async fn next_raw(&mut self) -> Result<Option<Line>, Failure> {
         loop {
             let chunk = self.reader.fill_buf().await.map_err(|error| {
                 let place = match self.form {
@@ -96,8 +129,9 @@ impl Input {
                     "put the payload in an object store and publish a reference to it",
                 ));
             }
+            let taken = taken + usize::from(end.is_some());
             self.partial.extend_from_slice(&chunk[..taken]);
-            self.reader.consume(taken + usize::from(end.is_some()));
+            self.reader.consume(taken);
             if end.is_some() {
                 return Ok(Some(self.line()));
             }
@@ -116,8 +150,14 @@ mod tests {
 
     async fn lines(bytes: &'static [u8], capacity: usize) -> Vec<Bytes> {
         let reader = Box::new(BufReader::with_capacity(capacity, bytes));
-        let mut input =
-            Input { reader, name: String::new(), partial: BytesMut::new(), lines: 0, form: Form::Lines };
+        let mut input = Input {
+            reader,
+            name: String::new(),
+            partial: BytesMut::new(),
+            lines: 0,
+            form: Form::Lines,
+            skips_blank_lines: false,
+        };
         let mut lines = Vec::new();
         while let Some(line) = input.next().await.unwrap() {
             assert_eq!(line.number, lines.len() as u64 + 1);
@@ -129,7 +169,8 @@ mod tests {
     #[tokio::test]
     async fn lines_are_bytes_without_their_end() {
         for capacity in [1, 2, 3, 64] {
-            assert_eq!(lines(b"a\n\n\xff\r\nlast", capacity).await, [&b"a"[..], b"", b"\xff\r", b"last"]);
+            assert_eq!(lines(b"a\n\n\xff\r\nlast", capacity).await, [&b"a"[..], b"", b"\xff", b"last"]);
+            assert_eq!(lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await, [&b"a"[..], b"b\rc"]);
             assert_eq!(lines(b"a\n", capacity).await, [&b"a"[..]]);
             assert!(lines(b"", capacity).await.is_empty());
         }

@@ -93,7 +93,10 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let is_one = args.file.is_none() || args.format == Form::Whole;
     check(&args, is_one)?;
-    let input = Input::open(args.body.as_deref(), args.file.as_deref(), args.format).await?;
+    let mut input = Input::open(args.body.as_deref(), args.file.as_deref(), args.format).await?;
+    if args.key_field.is_some() || args.id_field.is_some() {
+        input.expect_json();
+    }
     let mut stop = Stop::listen()?;
     let queue = args.options.client()?.raw_queue(&args.queue);
     let producer = queue.producer().window(args.window).end_with_refusal(true).open().await?;

@@ -105,7 +105,7 @@ impl Settings {
             let variable = variable(key);
             let value = if let Some(flag) = flags.get(key) {
                 Some((flag.clone(), Source::Flag))
-            } else if let Ok(value) = std::env::var(&variable) {
+            } else if let Some(value) = std::env::var(&variable).ok().filter(|value| !value.is_empty()) {
                 Some((value, Source::Variable(variable)))
             } else {
                 file.and_then(|file| Some((in_file.get(key)?.clone(), Source::File(file.into()))))
@@ -261,7 +261,7 @@ impl Settings {
             return Ok(Some([0; 32]));
         }
         let text = quorate_tls::secret(path).map_err(|e| Invalid { key, problem: e.to_string() })?;
-        let token = text.lines().next().unwrap_or_default().trim();
+        let token = quorate_terms::text::first_line(&text).unwrap_or_default().trim();
         if token.len() < FIRST_TOKEN_BYTES_MIN {
             let problem = format!(
                 "the first line of {} has fewer than {FIRST_TOKEN_BYTES_MIN} characters",
@@ -356,7 +356,7 @@ fn default(key: &str) -> Option<String> {
 /// Keys and values of a TOML file, values as texts.
 fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     let failed = |problem: String| Error::File { path: path.into(), problem };
-    let text = std::fs::read_to_string(path).map_err(|e| failed(e.to_string()))?;
+    let text = quorate_tls::text_file(path).map_err(|e| failed(e.problem))?;
     let table: toml::Table = text.parse().map_err(|e: toml::de::Error| failed(e.to_string()))?;
     let mut seen = BTreeSet::new();
     let pairs = table.into_iter().map(|(key, value)| {

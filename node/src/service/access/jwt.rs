@@ -137,8 +137,8 @@ impl Jwt {
             Keys::File(path) => {
                 let file = path.clone();
                 let read = move || {
-                    let text = std::fs::read(&path).map_err(|e| Error::of(&path, e))?;
-                    parse(&text).map_err(|problem| Error::of(&path, problem))
+                    let text = quorate_tls::text_file(&path)?;
+                    parse(text.as_bytes()).map_err(|problem| Error::of(&path, problem))
                 };
                 Source::File(Live::new("JWT signing keys", [file.as_path()], read)?)
             }

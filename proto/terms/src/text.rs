@@ -1,0 +1,116 @@
+//! Reads text as people save it: with or without a byte order mark, with LF or CRLF line ends.
+//!
+//! Every text file that the product reads goes through here, so that each gives the same result as a clean
+//! one, or an error that names the cause.
+
+use std::io::Read;
+use std::{fmt, io};
+
+const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
+
+/// The reason why an input is not usable text. It reads as the end of a sentence about the input.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Error {
+    /// It is UTF-16 or UTF-32.
+    Utf16,
+    /// It has bytes that are not UTF-8.
+    NotUtf8 {
+        /// The line of the first such byte, from 1.
+        line: usize,
+    },
+    /// It exceeds the limit of its reader.
+    TooLarge {
+        /// The limit.
+        bytes_max: u64,
+    },
+    /// Reading failed.
+    Io(io::Error),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Utf16 => f.write_str("it is encoded as UTF-16; save it as UTF-8"),
+            Self::NotUtf8 { line } => write!(f, "line {line} is not valid UTF-8; save it as UTF-8"),
+            Self::TooLarge { bytes_max } => write!(f, "it is larger than the limit of {bytes_max} bytes"),
+            Self::Io(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// Removes a UTF-8 byte order mark from the start of an input.
+///
+/// # Errors
+/// The input starts with the byte order mark of UTF-16, or with two ASCII characters in that encoding.
+pub fn without_bom(start: &[u8]) -> Result<&[u8], Error> {
+    match start {
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => Err(Error::Utf16),
+        [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] | [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => Err(Error::Utf16),
+        _ => Ok(start.strip_prefix(UTF8_BOM).unwrap_or(start)),
+    }
+}
+
+/// Removes the LF or CRLF at the end of a line.
+pub fn without_line_end(line: &[u8]) -> &[u8] {
+    line.strip_suffix(b"\n").map_or(line, |line| line.strip_suffix(b"\r").unwrap_or(line))
+}
+
+/// A whole input as text, without a byte order mark and with LF line ends.
+///
+/// # Errors
+/// It is not UTF-8.
+pub fn decode(bytes: &[u8]) -> Result<String, Error> {
+    let bytes = without_bom(bytes)?;
+    let text = std::str::from_utf8(bytes).map_err(|error| Error::NotUtf8 {
+        line: 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count(),
+    })?;
+    Ok(text.replace("\r\n", "\n"))
+}
+
+/// Reads and [decodes](decode) an input. It reads no further than the limit.
+///
+/// # Errors
+/// Reading failed, or the input is too large or not UTF-8.
+pub fn read(input: impl Read, bytes_max: u64) -> Result<String, Error> {
+    let mut bytes = Vec::new();
+    input.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(Error::Io)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(Error::TooLarge { bytes_max });
+    }
+    decode(&bytes)
+}
+
+/// The first line that is not blank, without its line end.
+pub fn first_line(text: &str) -> Option<&str> {
+    text.lines().find(|line| !line.trim().is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_from_windows_equals_a_clean_one() {
+        assert_eq!(decode("\u{feff}ä\r\nb\rc\r\n".as_bytes()).unwrap(), "ä\nb\rc\n");
+        assert_eq!(without_line_end(b"a\r\n"), b"a");
+        assert_eq!(without_line_end(b"a\r"), b"a\r");
+        assert_eq!(first_line("\n \nsecret \nmore"), Some("secret "));
+    }
+
+    #[test]
+    fn other_encodings_are_named() {
+        for utf16 in [&b"\xFF\xFEa\0"[..], b"\xFE\xFF\0a", b"a\0b\0", b"\0a\0b"] {
+            assert!(matches!(decode(utf16), Err(Error::Utf16)), "{utf16:?}");
+        }
+        assert!(matches!(decode(b"a\nb\xE4\n"), Err(Error::NotUtf8 { line: 2 })));
+    }
+
+    #[test]
+    fn an_endless_input_is_rejected_at_the_limit() {
+        assert!(matches!(read(io::repeat(b'x'), 10), Err(Error::TooLarge { bytes_max: 10 })));
+        assert_eq!(read(&b"0123456789"[..], 10).unwrap(), "0123456789");
+    }
+}

@@ -1,0 +1,58 @@
+//! Files as people save them give the same result as clean ones, or an error that names the cause.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::harness::{Cluster, Command};
+
+fn from_windows(text: &str) -> String {
+    format!("\u{feff}{}", text.replace('\n', "\r\n"))
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    from_windows(text).encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn messages_and_definitions_from_windows_equal_clean_ones() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    let publish = |flags: &[&str], bytes: &[u8]| {
+        cluster.command(&[&["publish", "q", "--file", "-"], flags].concat()).stdin(bytes).run()
+    };
+    publish(&[], from_windows("a\nb\n").as_bytes()).ok();
+    publish(&["--format", "jsonl"], from_windows("{\"body\":\"c\"}\n\n").as_bytes()).ok();
+    publish(&["--key-field", "/k"], from_windows("{\"k\":\"d\"}\n \n").as_bytes()).ok();
+    let refused = publish(&[], &utf16("e\n"));
+    assert!(refused.code == 1 && refused.stderr.contains("UTF-16"), "{}", refused.stderr);
+    let bodies: Vec<_> = cluster.quorate(&["read", "q", "-o", "json"]).ok().lines();
+    assert_eq!(bodies.iter().map(|one| &one["body"]).collect::<Vec<_>>(), ["a", "b", "c", "{\"k\":\"d\"}"]);
+
+    let exported = cluster.quorate(&["export"]).ok().stdout;
+    let import = |bytes: &[u8]| cluster.command(&["import", "-"]).stdin(bytes).run();
+    assert_eq!(import(from_windows(&exported).as_bytes()).ok().stdout, "0 changes made\n");
+    import(&utf16(&exported)).fails(2, &["UTF-16"]);
+}
+
+#[test]
+fn a_password_file_from_windows_works_and_an_empty_one_is_refused() {
+    let cluster = Cluster::start(1, &[]);
+    let secret = |name: &str, text: &str| {
+        let path = cluster.file(name, text);
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("a mode");
+        path
+    };
+    let (saved, clean) = (secret("saved", &from_windows("long-enough\n")), secret("clean", "long-enough"));
+    let create = |file: &str| cluster.quorate(&["user", "create", "ada", "--admin", "--new-password", file]);
+    create(&secret("empty", "\n")).fails(2, &["is empty"]);
+    create(&saved).ok();
+    cluster.quorate(&["whoami", "--user", "ada", "--password-file", &clean]).ok();
+}
+
+#[test]
+fn an_empty_variable_does_not_override_the_settings_file() {
+    let file = from_windows("backup-to = \"/backups\"\n");
+    let print = Command::new("", &["serve", "--config", "/dev/stdin", "--print-config"]);
+    let printed = print.stdin(file.as_bytes()).env("QUORATE_BACKUP_TO", Path::new("")).run().ok().stdout;
+    assert!(printed.contains("backup-to = \"/backups\""), "{printed}");
+}
