@@ -476,6 +476,6 @@ mod tests {
             voted_in.store(if *n < 4 { 3 } else { 4 }, Ordering::Relaxed);
         });
         let sent = until_deposed(input, 3, || voted_in.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        assert_eq!(sent.await, [0, 1, 2, 3, 4]);
+        assert_eq!(sent.await, [0, 1, 2, 3], "not the request during which the vote changed");
     }
 }

@@ -49,7 +49,10 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
 ) -> impl Stream<Item = S::Item> + Unpin {
     futures::stream::poll_fn(move |cx| match voted_in() > term {
         true => Poll::Ready(None),
-        false => input.poll_next_unpin(cx),
+        // openraft checks its leadership and then reads the commit index (upstream issue 2245). A thread that
+        // is paused in between would send the old vote with a later term's commit. That term's vote is stored
+        // before its commit is published, so checking again catches it.
+        false => input.poll_next_unpin(cx).map(|request| request.filter(|_| voted_in() <= term)),
     })
 }
 
