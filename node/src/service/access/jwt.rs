@@ -79,9 +79,19 @@ impl Fetched {
     }
 }
 
+/// Skips keys of unknown kinds, as RFC 7517 section 5 asks.
 fn parse(text: &[u8]) -> Result<JwkSet, String> {
-    let keys: JwkSet = serde_json::from_slice(text).map_err(|e| e.to_string())?;
-    if keys.keys.is_empty() { Err("the JWKS contains no keys".into()) } else { Ok(keys) }
+    #[derive(Deserialize)]
+    struct Unparsed {
+        keys: Vec<serde_json::Value>,
+    }
+    let Unparsed { keys } = serde_json::from_slice(text).map_err(|e| e.to_string())?;
+    let keys: Vec<_> = keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect();
+    if keys.is_empty() {
+        Err("the JWKS contains no keys of a supported kind".into())
+    } else {
+        Ok(JwkSet { keys })
+    }
 }
 
 enum Source {
@@ -216,9 +226,9 @@ impl Jwt {
     }
 }
 
-/// Whether a token may be a JWT: three parts with points between them.
+/// Whether a token may be a JWT. Quorate's own tokens end in a user name, which may have dots too.
 pub fn is_one(token: &Secret) -> bool {
-    token.expose().bytes().filter(|byte| *byte == b'.').count() == 2
+    !token.expose().starts_with(super::credentials::TOKEN_PREFIX) && token.expose().matches('.').count() == 2
 }
 
 #[cfg(test)]

@@ -92,3 +92,16 @@ fn fetched_keys_stay_until_there_are_better_ones_and_a_missing_one_is_asked_for(
     fetched.replace(json!({ "keys": [other] }).to_string().as_bytes()).expect("a key");
     assert!(!holds(&of_a) && holds(&of_b));
 }
+
+#[test]
+fn a_token_of_a_user_with_two_dots_is_no_jwt() {
+    assert!(!is_one(&Secret::new("qrt_0123abcd_ops.eu.prod".into())));
+}
+
+#[test]
+fn keys_of_unknown_kinds_are_skipped() {
+    let unknown = json!({ "kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "x", "x": "AA", "y": "AA" });
+    let set = |keys: Value| parse(json!({ "keys": keys }).to_string().as_bytes());
+    assert!(set(json!([unknown, key("a").1])).expect("one is known").find("a").is_some());
+    assert!(set(json!([unknown])).is_err());
+}

@@ -121,17 +121,20 @@ impl Principal {
                 .iter()
                 .try_for_each(|route| self.to(namespace, Permission::Consume, Subject::Subjects(route)))
         };
-        // A forward rule publishes on the user's behalf.
-        let forward = |rules: &Forward| {
-            rules
-                .queues()
-                .try_for_each(|queue| self.to(namespace, Permission::Publish, Subject::Queue(queue)))
+        // A forward rule reads its queue and publishes to another on the user's behalf.
+        let forward = |source: &str, rules: &Forward| {
+            let may = |permission, queue| self.to(namespace, permission, Subject::Queue(queue));
+            rules.queues().try_for_each(|target| {
+                may(Permission::Publish, target)?;
+                self.to(namespace, Permission::Consume, Subject::Queue(source))
+                    .or_else(|_| self.to(namespace, Permission::Peek, Subject::Queue(source)))
+            })
         };
         match op {
-            Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.forward)),
+            Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.name, &one.forward)),
             Op::UpdateQueue(one) => routes(&one.routes),
-            Op::CreateSub(one) => forward(&one.forward),
-            Op::UpdateSub(one) => forward(&one.forward),
+            Op::CreateSub(one) => forward(&one.queue, &one.forward),
+            Op::UpdateSub(one) => forward(&one.queue, &one.forward),
             _ => Ok(()),
         }
     }

@@ -88,9 +88,9 @@ fn commands_need_what_they_touch() {
         let routes = routes.iter().map(|route| (*route).to_owned()).collect();
         Op::CreateQueue(CreateQueue { name: "mine".into(), routes, ..CreateQueue::default() })
     };
-    let forward = |to: &str| {
+    let forward = |from: &str, to: &str| {
         let forward = Forward { expired: to.into(), ..Forward::default() };
-        Op::UpdateSub(UpdateSub { queue: "mine".into(), forward, ..UpdateSub::default() })
+        Op::UpdateSub(UpdateSub { queue: from.into(), forward, ..UpdateSub::default() })
     };
     let put = |key: &str| {
         Op::Transact(Transact { put: vec![Put { key: key.into(), ..Put::default() }], ..Transact::default() })
@@ -102,7 +102,8 @@ fn commands_need_what_they_touch() {
     let ada = user(
         Proof::Password,
         vec![
-            grant("shop", Resource::Queue, "mine", &[Permission::Manage]),
+            grant("shop", Resource::Queue, "mine", &[Permission::Manage, Permission::Peek]),
+            grant("shop", Resource::Queue, "secret", &[Permission::Manage]),
             grant("shop", Resource::Subject, "eu.*", &[Permission::Publish, Permission::Consume]),
             grant("shop", Resource::Key, "k", &[Permission::Publish]),
             grant("shop", Resource::Queue, "dead", &[Permission::Publish]),
@@ -115,8 +116,9 @@ fn commands_need_what_they_touch() {
         (create(&["us.a"]), false),
         (routed(&lengths, &messages), true),
         (routed(&other_lengths, &others), false),
-        (forward("dead"), true),
-        (forward("other"), false),
+        (forward("mine", "dead"), true),
+        (forward("secret", "dead"), false),
+        (forward("mine", "other"), false),
         (cancel("mine"), true),
         (cancel("dead"), false),
         (put("k"), true),
