@@ -28,6 +28,8 @@ struct Made<T> {
     value: Arc<T>,
     of: Vec<Stamp>,
     looked_at: Instant,
+    /// Why the last reload failed. It is logged once.
+    problem: Option<Error>,
 }
 
 /// When a file was written, its number and its length. Where a link names another file, its number changes.
@@ -50,7 +52,7 @@ impl<T> Live<T> {
     ) -> Result<Self, Error> {
         let files: Vec<PathBuf> = files.into_iter().map(Path::to_path_buf).collect();
         let of = files.iter().map(stamp).collect();
-        let made = Made { value: Arc::new(make()?), of, looked_at: Instant::now() };
+        let made = Made { value: Arc::new(make()?), of, looked_at: Instant::now(), problem: None };
         Ok(Self { what, files, make: Box::new(make), made: Mutex::new(made) })
     }
 
@@ -60,14 +62,21 @@ impl<T> Live<T> {
         if made.looked_at.elapsed() >= LOOK_INTERVAL {
             made.looked_at = Instant::now();
             let now: Vec<Stamp> = self.files.iter().map(stamp).collect();
-            if now != made.of {
-                made.of = now; // a problem is told once
+            // The cure of a failure need not change the stamps: a chmod does not.
+            if now != made.of || made.problem.is_some() {
+                made.of = now;
+                let known = made.problem.take();
                 match (self.make)() {
                     Ok(value) => {
                         tracing::info!("{} reloaded after a file change", self.what);
                         made.value = Arc::new(value);
                     }
-                    Err(e) => tracing::error!("failed to reload {} after a file change: {e}", self.what),
+                    Err(e) => {
+                        if known.as_ref() != Some(&e) {
+                            tracing::error!("failed to reload {} after a file change: {e}", self.what);
+                        }
+                        made.problem = Some(e);
+                    }
                 }
             }
         }
@@ -77,7 +86,22 @@ impl<T> Live<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_reload_is_retried_although_the_contents_are_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+        let live = Live::new("a secret", [file.path()], move || crate::secret(&path)).unwrap();
+        std::fs::write(&file, "new").unwrap();
+        for (mode, wanted) in [(0o644, ""), (0o600, "new")] {
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
+            tokio::time::advance(LOOK_INTERVAL).await;
+            assert_eq!(*live.get(), wanted);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn what_changes_is_read_again_and_what_is_damaged_is_not_taken() {

@@ -1,11 +1,11 @@
 //! Computes a schedule's next due time from its cron expression and time zone.
 //!
 //! When daylight saving time skips a local time, the schedule fires at the first moment after the gap. When a
-//! local time occurs twice, it fires once, but hourly and per-minute schedules keep firing through both. The
-//! time zone database is compiled in, so all nodes of one release agree.
+//! local time occurs twice, it fires once, but schedules with `*` or a step in the time keep firing through
+//! both. The time zone database is compiled in, so all nodes of one release agree.
 
+use croner::parser::{CronParser, FixedTimeRule, Seconds};
 use croner::Cron;
-use croner::parser::{CronParser, Seconds};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use quorate_machine::reply::Refusal;
@@ -24,7 +24,10 @@ impl Timetable {
     pub(super) fn parse(cron: &str, zone: &str) -> Result<Self, Refusal> {
         let invalid = |field, problem: String| Refusal::Invalid { field, problem: problem.into() };
         Refusal::unless_at_most("cron", cron.len(), CRON_BYTES_MAX, "bytes")?;
-        let parser = CronParser::builder().seconds(Seconds::Optional).build();
+        let parser = CronParser::builder()
+            .seconds(Seconds::Optional)
+            .fixed_time_rule(FixedTimeRule::NoWildcard)
+            .build();
         let cron = parser.parse(cron).map_err(|e| invalid("cron", format!("{cron:?}: {e}")))?;
         let zone = if zone.is_empty() { "UTC" } else { zone };
         let zone = TimeZone::get(zone).map_err(|_| {

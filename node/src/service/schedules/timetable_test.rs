@@ -36,6 +36,15 @@ fn a_time_that_comes_twice_counts_once() {
 }
 
 #[test]
+fn lists_and_ranges_follow_the_rule_of_single_times() {
+    for cron in ["30 2,14 * * *", "30 2-3 * * *"] {
+        assert_eq!(next(cron, date(2026, 3, 28).at(23, 0, 0, 0), 1), ["2026-03-29T01:00:00Z"], "{cron}");
+        let autumn = next(cron, date(2026, 10, 24).at(23, 0, 0, 0), 2);
+        assert!(autumn[0] == "2026-10-25T00:30:00Z" && autumn[1] != "2026-10-25T01:30:00Z", "{autumn:?}");
+    }
+}
+
+#[test]
 fn what_repeats_every_hour_goes_on_through_both() {
     let spring = date(2026, 3, 29).at(0, 45, 0, 0);
     let wanted = ["2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z", "2026-03-29T02:30:00Z"];
