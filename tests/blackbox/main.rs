@@ -15,6 +15,7 @@ mod chaos;
 mod churn;
 mod colours;
 mod commands;
+mod contexts;
 mod cut_off;
 mod definitions;
 mod dies;

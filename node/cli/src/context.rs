@@ -78,7 +78,12 @@ pub(super) fn run(subcommand: Cmd) -> Result<(), Failure> {
     let (name, what, format) = match subcommand {
         Cmd::List(args) => return list(&all, args.options.output),
         Cmd::Add(Named { name, options }) => {
-            all.context.insert(name.clone(), options.connection()?);
+            // Never from the current context: its token is for another cluster.
+            let base = match options.named_context() {
+                Some(base) => Context::find(Some(&base))?,
+                None => all.context.get(&name).cloned().unwrap_or_default(),
+            };
+            all.context.insert(name.clone(), options.connection_over(base));
             all.current = Some(name.clone());
             (name, "is now the current context", options.output)
         }
@@ -141,11 +146,16 @@ pub(super) async fn login(args: Login) -> Result<(), Failure> {
     let adding = users.add_token(&me.name, &name, &token, Some(ttl));
     To::file(&path).keep(&token, adding, options.output).await?;
     let mut all = Contexts::read()?;
-    let current = all.current.get_or_insert_with(|| "default".into()).clone();
+    let current = options
+        .named_context()
+        .unwrap_or_else(|| all.current.get_or_insert_with(|| "default".into()).clone());
     let connection = Context { token_file: Some(path_text(&path)), ..options.connection()? };
     let before = all.context.insert(current, connection);
-    let old = before.and_then(|before| before.token_file).map(PathBuf::from);
-    // That of the login before; files of the user's own stay.
+    let old = before.and_then(|before| before.token_file);
+    let old = old
+        .filter(|old| all.context.values().all(|other| other.token_file.as_ref() != Some(old)))
+        .map(PathBuf::from);
+    // Only the previous login's file, and only if no other context uses it.
     if let Some(old) = old.filter(|old| old.parent() == Some(&dir)) {
         let _ = fs::remove_file(old); // it ends by itself
     }

@@ -102,22 +102,30 @@ impl Options {
 
     /// How to reach the cluster: by options, else variables, else the context.
     pub(super) fn connection(&self) -> Result<Context, Failure> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let context = Context::find(self.context.clone().or_else(|| variable("QUORATE_CONTEXT")).as_deref())?;
+        Ok(self.connection_over(Context::find(self.named_context().as_deref())?))
+    }
+
+    /// The context that an option or a variable names.
+    pub(super) fn named_context(&self) -> Option<String> {
+        self.context.clone().or_else(|| variable("QUORATE_CONTEXT"))
+    }
+
+    /// The options and variables, and `context` for the rest.
+    pub(super) fn connection_over(&self, context: Context) -> Context {
         let file = |given: &Option<String>, name, kept: Option<String>| {
             let given = given.clone().or_else(|| variable(name));
             given.map(|path| path_text(Path::new(&path))).or(kept)
         };
         let endpoint = (!self.endpoint.is_empty()).then(|| self.endpoint.join(","));
         let token_file = self.token_file.as_ref().map(|path| path.display().to_string());
-        Ok(Context {
+        Context {
             endpoint: endpoint.or_else(|| variable("QUORATE_ENDPOINT")).or(context.endpoint),
             ca_cert: file(&self.ca_cert, "QUORATE_CA_CERT", context.ca_cert),
             client_cert: file(&self.client_cert, "QUORATE_CLIENT_CERT", context.client_cert),
             client_key: file(&self.client_key, "QUORATE_CLIENT_KEY", context.client_key),
             token_file: file(&token_file, "QUORATE_TOKEN_FILE", context.token_file),
             namespace: self.namespace.clone().or_else(|| variable("QUORATE_NAMESPACE")).or(context.namespace),
-        })
+        }
     }
 
     /// What to do about options that no client can be built of.
@@ -130,4 +138,8 @@ impl Options {
             }
         }
     }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }

@@ -130,7 +130,7 @@ pub(super) struct Move {
 #[derive(clap::Args)]
 pub(super) struct Which {
     /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or position=P..Q. If
-    /// repeated, all conditions must match.
+    /// repeated, all conditions must match; key, subject and position may each be given once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
     conditions: Vec<Condition>,
 }
@@ -150,6 +150,7 @@ fn condition(text: &str) -> Result<Condition, String> {
     let (field, value) = text.split_once('=').ok_or_else(bad)?;
     match (field, field.strip_prefix("header.")) {
         ("key", _) => Ok(Condition::Key(value.into())),
+        ("subject", _) if value.is_empty() => Err("the subject pattern is empty".into()),
         ("subject", _) => Ok(Condition::Subject(value.into())),
         ("position", _) => {
             let (from, to) = value.split_once("..").unwrap_or((value, value));
@@ -162,27 +163,46 @@ fn condition(text: &str) -> Result<Condition, String> {
 }
 
 impl Which {
-    fn selector(&self) -> Selector {
+    fn selector(&self) -> Result<Selector, Failure> {
         let (mut selector, mut filter) = (Selector::default(), Filter::default());
+        let mut seen = Vec::new();
         for condition in &self.conditions {
-            match condition.clone() {
-                Condition::Key(key) => selector.key = Some(Bytes::from(key)),
-                Condition::Subject(subject) => filter.subject = subject,
-                Condition::Header(name, value) => filter.headers.push((name, value.into())),
+            let (field, is_single) = match condition.clone() {
+                Condition::Key(key) => {
+                    selector.key = Some(Bytes::from(key));
+                    ("key", true)
+                }
+                Condition::Subject(subject) => {
+                    filter.subject = subject;
+                    ("subject", true)
+                }
+                Condition::Header(name, value) => {
+                    filter.headers.push((name, value.into()));
+                    ("header", false)
+                }
                 Condition::Positions(from, to) => {
                     (selector.from_position, selector.to_position) = (from, to);
+                    ("position", true)
                 }
+            };
+            // A selector holds one of each, and dropping a condition would select too much.
+            if is_single && seen.iter().any(|(other, earlier)| *other == field && *earlier != condition) {
+                return Err(Failure::usage(
+                    format!("--where has two conditions on {field}"),
+                    "give one of them",
+                ));
             }
+            seen.push((field, condition));
         }
         selector.filter = (filter != Filter::default()).then_some(filter);
-        selector
+        Ok(selector)
     }
 }
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::List(args) => {
-            let (selector, queues) = (args.which.selector(), args.watch.client(&args.options)?.queues());
+            let (selector, queues) = (args.which.selector()?, args.watch.client(&args.options)?.queues());
             let look = async |frame: &mut Frame| {
                 peek::parked(&queues, &args.queue, &args.sub, &selector, args.count, frame).await
             };
@@ -195,7 +215,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 async fn move_them(args: Move) -> Result<(), Failure> {
-    let (selector, client) = (args.which.selector(), args.options.client()?);
+    let (selector, client) = (args.which.selector()?, args.options.client()?);
     let one = match args.which.conditions[..] {
         [Condition::Positions(from, to)] if from == to => Some(from),
         _ => None,
@@ -246,7 +266,7 @@ fn would_be(past: &str, found: u64, output: Format) -> Result<(), Failure> {
 }
 
 async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
-    let selector = args.which.selector();
+    let selector = args.which.selector()?;
     let past = if redrive { "redriven" } else { "discarded" };
     if args.dry_run {
         let queues = args.options.client()?.queues();
@@ -279,6 +299,18 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_condition_is_dropped() {
+        let of = |texts: [&str; 2]| Which { conditions: texts.map(|text| condition(text).unwrap()).into() };
+        assert!(condition("subject=").is_err());
+        for texts in [["key=a", "key=b"], ["subject=a", "subject=>"], ["position=1..2", "position=2..3"]] {
+            assert_eq!(of(texts).selector().unwrap_err().code, 2, "{texts:?}");
+        }
+        for texts in [["key=a", "key=a"], ["key=a", "subject=b"], ["header.a=1", "header.b=2"]] {
+            assert!(of(texts).selector().is_ok(), "{texts:?}");
+        }
+    }
 
     #[test]
     fn conditions_are_read() {
