@@ -59,6 +59,14 @@ impl fmt::Display for Place {
 }
 
 impl Place {
+    /// Checks the settings that it needs, without any request.
+    pub(crate) fn checked(self) -> Result<Self, String> {
+        if let Self::S3 { bucket, .. } = &self {
+            super::bucket::check_settings(bucket)?;
+        }
+        Ok(self)
+    }
+
     /// The backup that is here.
     pub(crate) fn read(&self) -> BackupBytes {
         let (place, name) = (self.clone(), self.to_string());

@@ -234,7 +234,9 @@ impl Settings {
         match self.text(key) {
             "" => Ok(None),
             "-" => Err(Invalid { key, problem: "must be a path or s3://BUCKET/KEY".into() }.into()),
-            text => Ok(Some(text.parse().map_err(|problem| Invalid { key, problem })?)),
+            text => {
+                Ok(Some(text.parse().and_then(Place::checked).map_err(|problem| Invalid { key, problem })?))
+            }
         }
     }
 
