@@ -8,7 +8,7 @@ use quorate_testing::TestCluster;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
+use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
 
 /// A consumer that was killed is handed nothing, although its session goes on for a while: nobody would work
 /// on it, and with short leases all of it would fail again and again.
@@ -226,4 +226,35 @@ fn a_node_that_waits_for_the_first_members_names_each_of_them_once() {
     cluster.node(1).start();
     until("the answer of n2", s(20), || (said(&cluster, " is reachable") > 0).then_some(()));
     assert_eq!(said(&cluster, "waiting for n3 at "), 1, "it was asked as often as n2");
+}
+
+#[test]
+fn deleting_messages_asks_first_on_a_terminal_only() {
+    let cluster = Cluster::start(1, &[]);
+    let on_terminal = |args: &[&str]| Terminal::start(&cluster.endpoints(), args, 24, &[]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    cluster.quorate(&["publish", "q", "m"]).ok();
+    for (action, answer, code, length) in [("delete", "", 1, 1), ("purge", "n", 1, 1), ("purge", "y", 0, 0)] {
+        let mut terminal = on_terminal(&["queue", action, "q"]);
+        terminal.wait_for("q with 1 message? [y/N]", s(30));
+        terminal.type_line(answer);
+        assert_eq!((terminal.end(s(30)).0, cluster.stat("q", "length")), (code, length));
+    }
+    assert_eq!(on_terminal(&["queue", "purge", "q"]).end(s(30)).0, 0, "nothing is lost");
+    cluster.quorate(&["publish", "q", "m"]).ok();
+    assert_eq!(on_terminal(&["queue", "purge", "q", "--yes"]).end(s(30)).0, 0);
+    cluster.quorate(&["publish", "q", "m"]).ok();
+    cluster.quorate(&["queue", "delete", "q"]).ok();
+}
+
+#[test]
+fn routed_headers_and_attempts_are_shown_and_schedule_rows_are_not() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.quorate(&["queue", "create", "q", "--route", "a.>", "--max-attempts", "17"]).ok();
+    assert!(cluster.quorate(&["queue", "show", "q"]).ok().stdout.trim_end().ends_with(" 17"));
+    cluster.quorate(&["route", "a.b", "m", "--header", "tier=gold"]).ok();
+    assert_eq!(cluster.json(&["peek", "q"])["headers"], json!({ "tier": "gold" }));
+    cluster.quorate(&["schedule", "create", "nightly", "q", "x", "--cron", "@daily"]).ok();
+    let lists = |args: &[&str]| cluster.quorate(args).ok().stdout.contains("$schedule/nightly");
+    assert!(!lists(&["kv", "list"]) && lists(&["kv", "list", "$"]) && lists(&["kv", "list", "-o", "json"]));
 }

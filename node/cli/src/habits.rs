@@ -5,6 +5,7 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::Failure;
+use super::options::Options;
 
 /// Verbs and options that Quorate does not have in the place where they were typed, and the advice for them.
 const HABITS: &[(&[&str], &str)] = &[
@@ -54,12 +55,27 @@ pub(super) fn explain(error: &clap::Error) -> Option<Failure> {
         _ => return None,
     };
     let ContextValue::String(word) = error.get(context)? else { return None };
+    if let Some(option) = misplaced(word, error) {
+        let action = format!("put it after the subcommand, as in `quorate queue list {option} …`");
+        return Some(Failure::usage(format!("`{option}` comes before the subcommand"), action));
+    }
     // A word without dashes that is no verb here is an argument too many, such as a body without quotes.
     if word.starts_with("--") != (context == ContextKind::InvalidArg) {
         return None;
     }
     let (_, advice) = HABITS.iter().find(|(words, _)| words.contains(&word.as_str()))?;
     Some(Failure::usage(format!("this command has no {kind} `{word}`"), *advice))
+}
+
+/// The option, if it is a connection or output option and was given to a command that needs a subcommand.
+fn misplaced<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
+    let options = <Options as clap::Args>::augment_args(clap::Command::new("options"));
+    let is_it = |arg: &clap::Arg| {
+        arg.get_long().is_some_and(|long| word == format!("--{long}"))
+            || arg.get_short().is_some_and(|short| word == format!("-{short}"))
+    };
+    let needs_subcommand = error.get(ContextKind::Usage)?.to_string().contains("<COMMAND>");
+    (needs_subcommand && options.get_arguments().any(is_it)).then_some(word)
 }
 
 #[cfg(test)]
@@ -80,6 +96,13 @@ mod tests {
             }
         }
         assert!(advice("quorate receive q --group=billing").is_some());
+    }
+
+    #[test]
+    fn an_option_before_the_subcommand_is_sent_behind_it() {
+        for line in ["quorate -o json queue list", "quorate queue --endpoint x list"] {
+            assert!(advice(line).is_some_and(|advice| advice.contains("after the subcommand")), "{line}");
+        }
     }
 
     #[test]

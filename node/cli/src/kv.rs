@@ -210,6 +210,10 @@ async fn list(kv: &Kv, prefix: &str, frame: &mut Frame) -> Result<(), Failure> {
                 frame.json(&object(entry))?;
                 continue;
             }
+            // The rows of schedules are of no use to people, unless they ask for them.
+            if entry.key.starts_with("$schedule/") && !prefix.starts_with('$') {
+                continue;
+            }
             let expires = if entry.expires_ms == 0 { String::new() } else { rfc3339(entry.expires_ms) };
             let value = printable(&entry.value, VALUE_CHARS);
             out.add_row([entry.key.clone(), entry.version.to_string(), expires, value]);

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Failure;
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::units::duration;
+use super::units::{duration, header};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -28,6 +28,9 @@ pub(super) struct Args {
     /// Message key.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
+    /// Message header; may be repeated.
+    #[arg(long, value_name = "K=V", value_parser = header)]
+    header: Vec<(String, String)>,
     /// Deduplication id.
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
@@ -40,6 +43,9 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut message = Message::new(Bytes::from(args.body)).subject(args.subject).key(args.key).id(args.id);
+    for (name, value) in args.header {
+        message = message.header(name, value);
+    }
     message.meta.delay = args.delay;
     let committed = args.options.client()?.transaction().route_raw(message).commit().await?;
     for placed in &committed.published {

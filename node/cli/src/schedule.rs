@@ -11,8 +11,8 @@ use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::options::Options;
 use super::output::{Format, print_json, print_line};
-use super::publish::header;
 use super::table::table;
+use super::units::header;
 use super::units::rfc3339;
 use super::watch::Watch;
 

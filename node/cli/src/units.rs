@@ -182,6 +182,14 @@ pub(super) fn age(age: Duration) -> String {
     humantime::format_duration(Duration::from_millis(coarse)).to_string()
 }
 
+/// Parses `name=value`.
+pub(super) fn header(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
+        _ => Err("a header must have the form name=value".into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

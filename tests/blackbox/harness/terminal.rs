@@ -64,6 +64,11 @@ impl Terminal {
         })
     }
 
+    /// Types a line.
+    pub fn type_line(&mut self, line: &str) {
+        std::io::Write::write_all(&mut self.master, format!("{line}\n").as_bytes()).expect("it is typed");
+    }
+
     /// Ctrl-C.
     pub fn interrupt(&self) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("a signal reaches the command");

@@ -20,7 +20,7 @@ use super::options::Options;
 use super::output::warn;
 use super::stop::Stop;
 use super::terminal::is_plain;
-use super::units::{duration, lifetime, time};
+use super::units::{duration, header, lifetime, time};
 use input::{Form, Input, Line};
 use report::Report;
 
@@ -274,13 +274,6 @@ fn progress(lines: bool) -> ProgressBar {
 
 fn pointer(text: &str) -> Result<String, String> {
     if text.starts_with('/') { Ok(text.into()) } else { Err("a JSON pointer must start with /".into()) }
-}
-
-pub(super) fn header(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
-        _ => Err("a header must have the form name=value".into()),
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ mod create;
 mod retain;
 mod update;
 
-use quorate_client::QueueInfo;
+use std::io::IsTerminal as _;
+
+use quorate_client::{Client, QueueInfo};
 use serde_json::{Value, json};
 
 use super::Failure;
@@ -14,7 +16,8 @@ use super::output::{Format, print_json, print_line};
 use super::stat;
 use super::sub::settings;
 use super::table::table;
-use super::units::{bytes_for_people, ms, rfc3339};
+use super::terminal::masked;
+use super::units::{bytes_for_people, many, ms, rfc3339};
 use super::watch::Watch;
 
 #[derive(clap::Subcommand)]
@@ -53,15 +56,17 @@ Examples:
     },
     /// Change the settings of a queue and its default subscription; omitted options keep their values.
     Update(update::Args),
-    /// Remove all messages from every subscription of a queue, except those that consumers hold.
+    /// Remove all messages from every subscription of a queue, except those that consumers hold. On a
+    /// terminal, it asks first.
     #[command(after_help = "\
 Examples:
   Check the backlog, then purge it:
     quorate stat orders
     quorate queue purge orders
 ")]
-    Purge(Named),
-    /// Delete a queue with all its messages and subscriptions, without asking for confirmation.
+    Purge(Destroy),
+    /// Delete a queue with all its messages and subscriptions. On a terminal, it asks first if messages would
+    /// be lost.
     #[command(after_help = "\
 Examples:
   Delete a queue:
@@ -69,13 +74,16 @@ Examples:
   Print the result as JSON:
     quorate queue delete payments -o json
 ")]
-    Delete(Named),
+    Delete(Destroy),
 }
 
 #[derive(clap::Args)]
-pub(super) struct Named {
+pub(super) struct Destroy {
     /// The queue.
     name: String,
+    /// Do not ask for confirmation.
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -119,9 +127,19 @@ fn show(queue: QueueInfo, frame: &mut Frame) -> Result<(), Failure> {
         return frame.json(&to_json(&queue));
     }
     let settings = queue.default_subscription.clone().unwrap_or_default();
-    let mut out =
-        table(&["NAME", "ORDER", "LEASE", "BACKOFF", "RETAIN", "LENGTH", "BYTES", "CONSUMERS", "CREATED"])
-            .sparing(&["CREATED", "BACKOFF", "LEASE"]);
+    let mut out = table(&[
+        "NAME",
+        "ORDER",
+        "LEASE",
+        "BACKOFF",
+        "RETAIN",
+        "LENGTH",
+        "BYTES",
+        "CONSUMERS",
+        "CREATED",
+        "MAX ATTEMPTS",
+    ])
+    .sparing(&["CREATED", "BACKOFF", "LEASE"]);
     out.add_row([
         queue.name.clone(),
         settings::order_name(settings.order).to_owned(),
@@ -132,20 +150,43 @@ fn show(queue: QueueInfo, frame: &mut Frame) -> Result<(), Failure> {
         bytes_for_people(stat.bytes),
         stat.consumers.to_string(),
         rfc3339(queue.created_at_ms),
+        settings.max_attempts.map_or_else(|| "unlimited".into(), |most| most.to_string()),
     ]);
     frame.table(&out)
 }
 
-async fn purge(args: Named) -> Result<(), Failure> {
-    args.options.client()?.queues().purge(&args.name).await?;
+impl Destroy {
+    /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
+    async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
+        let client = self.options.client()?;
+        if self.yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+            return Ok(client);
+        }
+        // If the user may not see the queue, or it is missing, the command itself reports that.
+        let subs = client.subscriptions(&self.name).list().await.unwrap_or_default();
+        let length = subs.iter().map(|sub| sub.stat.length).max().unwrap_or(0);
+        if length == 0 {
+            return Ok(client);
+        }
+        eprint!("{action} {} with {}? [y/N] ", masked(&self.name), many(length, "message"));
+        let mut answer = String::new();
+        match std::io::stdin().read_line(&mut answer).map(|_| answer.trim().to_lowercase()).as_deref() {
+            Ok("y" | "yes") => Ok(client),
+            _ => Err(Failure::new("cancelled; nothing was changed", "answer y, or pass --yes")),
+        }
+    }
+}
+
+async fn purge(args: Destroy) -> Result<(), Failure> {
+    args.confirmed("purge").await?.queues().purge(&args.name).await?;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "purged": true })),
         Format::Table => print_line(&format!("purged {}", args.name)),
     }
 }
 
-async fn delete(args: Named) -> Result<(), Failure> {
-    args.options.client()?.queues().delete(&args.name).await?;
+async fn delete(args: Destroy) -> Result<(), Failure> {
+    args.confirmed("delete").await?.queues().delete(&args.name).await?;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "deleted": true })),
         Format::Table => print_line(&format!("deleted {}", args.name)),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::forward::{self, Rule};
 use crate::Failure;
-use crate::units::{duration, duration_range, ms};
+use crate::units::{duration, duration_range, header, ms};
 
 /// How a subscription orders what it hands out.
 #[derive(clap::ValueEnum, Clone, Copy)]
@@ -107,13 +107,6 @@ pub(crate) struct SubFlags {
     /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].
     #[arg(long, value_enum)]
     on_lag: Option<FullArg>,
-}
-
-fn header(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.into(), value.into())),
-        _ => Err("a header must have the form name=value".into()),
-    }
 }
 
 impl ExhaustedArg {
