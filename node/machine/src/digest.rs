@@ -159,7 +159,7 @@ impl<'a, S: Store> Digested<'a, S> {
     /// Removes a body row, which no digest counts: it need not be read for that. After
     /// [`Digested::begin`] it stays until [`Digested::keep`]; no other row leads to it any more.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
-        debug_assert!(!counted(key));
+        assert!(!(CHECKS_WRITES && counted(key)));
         self.touch(0);
         if self.sum_before.is_some() {
             self.undo.forget_body(key);

@@ -231,7 +231,7 @@ impl Faults {
         history.note("all faults end");
         self.end(world, history, |_| true);
         self.healed = true;
-        debug_assert!(world.net.is_whole(), "a fault left a link as it was not before");
+        assert!(world.net.is_whole(), "a fault left a link as it was not before");
         for node in &world.nodes {
             node.medium().borrow_mut().trouble = crate::disk::Trouble::default();
             *node.speed.lock() = self.plan.disk;

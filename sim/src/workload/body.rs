@@ -33,7 +33,7 @@ fn body(number: u64, bytes: usize) -> Bytes {
     let mut body = BytesMut::with_capacity(bytes + 8);
     body.extend_from_slice(&number.to_le_bytes());
     body.extend_from_slice(&(bytes as u32).to_le_bytes());
-    debug_assert_eq!(body.len(), HEAD_BYTES);
+    assert_eq!(body.len(), HEAD_BYTES);
     let mut word = mix(number ^ (bytes as u64).rotate_left(32));
     while body.len() < bytes {
         word = mix(word.wrapping_add(0x9E37_79B9_7F4A_7C15));

@@ -42,7 +42,11 @@ pub fn tests() -> Vec<Trial> {
         names.extend([name.to_owned(), format!("{name} planted")]);
     }
     names.extend((0..20).map(|seed| format!("plan {seed}")));
-    names.into_iter().map(|name| test(format!("faults::{name}"), move || run_scenario(&name))).collect()
+    let trial = |name: String| {
+        let is_slow = name.ends_with("planted") || name.starts_with("plan ") && name != "plan 0";
+        test(format!("faults::{name}"), move || run_scenario(&name)).with_ignored_flag(is_slow)
+    };
+    names.into_iter().map(trial).collect()
 }
 
 pub fn run(words: &[&str], dir: &Path) -> Result<String, String> {

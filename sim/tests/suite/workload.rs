@@ -6,7 +6,7 @@ use std::path::Path;
 use libtest_mimic::Trial;
 use quorate_sim::trial;
 
-use crate::child::{run_scenario, test};
+use crate::child::{run_scenario, slow_test, test};
 
 const OPERATIONS: [&str; 17] = [
     "ack",
@@ -34,7 +34,7 @@ pub fn tests() -> Vec<Trial> {
         test("workload::repeats_itself", move || {
             (0..2).for_each(|seed| assert_eq!(output(seed), output(seed)))
         }),
-        test("workload::completes_every_operation", move || {
+        slow_test("workload::completes_every_operation", move || {
             let all: String = (0..10).map(output).collect();
             let missing: Vec<_> =
                 OPERATIONS.iter().filter(|op| !all.contains(&format!("done {op} "))).collect();

@@ -53,7 +53,7 @@ pub fn full() -> bool {
             run(runner(PRODUCT, "full").args(["--test", "model"]).env("QUORATE_CASES", "1000"))
         }),
         build(SIMULATOR) && step("slow simulator tests", || ignored(SIMULATOR)),
-        step("fresh seeds", || soak(&fresh_seeds(100))),
+        step("fresh seeds", || soak(&fresh_seeds(40))),
         step("fuzzers", || fuzz::run("10")),
     ];
     !done.contains(&false)

@@ -363,7 +363,9 @@ pub(crate) fn carve<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<Run, StoreError> {
-    debug_assert!(run.first <= from && from < to && to <= run.end(), "{from}..{to} of {run:?}");
+    if cfg!(debug_assertions) || quorate_simpoint::SIMULATED {
+        assert!(run.first <= from && from < to && to <= run.end(), "{from}..{to} of {run:?}");
+    }
     erase(tx, sub, run)?;
     if run.first < from {
         write(tx, sub, &run.part(run.first, from))?;

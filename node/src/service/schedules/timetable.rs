@@ -4,8 +4,8 @@
 //! local time occurs twice, it fires once, but schedules with `*` or a step in the time keep firing through
 //! both. The time zone database is compiled in, so all nodes of one release agree.
 
-use croner::parser::{CronParser, FixedTimeRule, Seconds};
 use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use quorate_machine::reply::Refusal;
