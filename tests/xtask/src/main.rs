@@ -44,7 +44,10 @@ fn main() -> ExitCode {
         ["soak"] => tiers::soak("0..1000"),
         ["soak", seeds] => tiers::soak(seeds),
         ["bench"] => {
-            run::cargo("build --release --locked", &[]) && run::run(&mut run::command("bench/alone.sh"))
+            run::cargo("build --profile dist --locked", &[])
+                && run::run(
+                    run::command("bench/alone.sh").env("QUORATE", run::root().join("target/dist/quorate")),
+                )
         }
         _ => {
             eprint!("{USAGE}");

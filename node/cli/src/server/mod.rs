@@ -2,6 +2,7 @@
 
 pub(super) mod dev;
 mod log;
+mod outputs;
 mod recent;
 mod secured;
 pub(super) mod serve;

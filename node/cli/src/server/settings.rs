@@ -3,17 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::backups::Schedule;
 use quorate_node::config::{Config, Invalid, Tls};
 use quorate_node::service::access::credentials::Secret;
 use quorate_node::service::access::jwt::{Issuer, Keys};
 use quorate_tls::Identity;
-
-use super::log::{self, Log};
-use crate::backup::place::Place;
 
 /// Length of the shortest first token, in bytes: what is shorter could be guessed.
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
@@ -207,41 +202,8 @@ impl Settings {
         self.0.get("otlp-endpoint").map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// What is logged, and how.
-    pub fn log(&self) -> Result<Log, Error> {
-        Ok(Log { levels: log::levels(self.text("log"))?, is_json: log::is_json(self.text("log-format"))? })
-    }
-
-    /// The backups that the node makes by itself, if any.
-    pub fn backups(&self) -> Result<Option<Schedule>, Error> {
-        let every = Duration::from_millis(millis("backup-every", self.text("backup-every"))?);
-        if every.as_secs() == 0 {
-            return Err(Invalid { key: "backup-every", problem: "must be 1s or more".into() }.into());
-        }
-        let keep = number("backup-keep", self.text("backup-keep"))?;
-        let rate = crate::units::rate(self.text("backup-rate"));
-        let bytes_per_second = rate.map_err(|problem| Invalid { key: "backup-rate", problem })?;
-        Ok(self.place("backup-to")?.map(|folder| Schedule {
-            store: Arc::new(folder),
-            every,
-            keep,
-            bytes_per_second,
-        }))
-    }
-
-    /// Where a setting has backups, if it is given.
-    pub fn place(&self, key: &'static str) -> Result<Option<Place>, Error> {
-        match self.text(key) {
-            "" => Ok(None),
-            "-" => Err(Invalid { key, problem: "must be a path or s3://BUCKET/KEY".into() }.into()),
-            text => {
-                Ok(Some(text.parse().and_then(Place::checked).map_err(|problem| Invalid { key, problem })?))
-            }
-        }
-    }
-
     /// Empty if it is not given and has no default.
-    fn text(&self, key: &'static str) -> &str {
+    pub(super) fn text(&self, key: &'static str) -> &str {
         self.0.get(key).map_or("", |(value, _)| value.as_str())
     }
 
@@ -318,7 +280,7 @@ impl Settings {
     }
 }
 
-fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, Invalid> {
+pub(super) fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, Invalid> {
     value.parse().map_err(|_| Invalid { key, problem: format!("{value:?} is not a number") })
 }
 
@@ -411,7 +373,7 @@ fn size(key: &'static str, text: &str) -> Result<u64, Invalid> {
     crate::units::size(text).map_err(|problem| Invalid { key, problem })
 }
 
-fn millis(key: &'static str, text: &str) -> Result<u64, Invalid> {
+pub(super) fn millis(key: &'static str, text: &str) -> Result<u64, Invalid> {
     let duration = crate::units::duration(text).map_err(|problem| Invalid { key, problem })?;
     Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
