@@ -1,5 +1,5 @@
-//! Dead letters: a message that fails too often is parked where it is, with the reasons, until somebody
-//! redrives or discards it.
+//! Dead letters: a message that fails too often is parked where it is, with the reasons, until you
+//! redrive or discard it.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example dead_letters`. It prints:
 //!

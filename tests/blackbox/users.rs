@@ -302,7 +302,7 @@ fn a_context_stands_for_the_options_of_a_connection() {
     run(&["login", "--user", "ada", "--password-file", pw]).ok();
     let files = fs::read_dir(cluster.dir().join("quorate")).expect("the directory").count();
     assert_eq!(files, 2, "the contexts and one token");
-    run(&["queue", "list", "--context", "nowhere"]).fails(2, &["no context \"nowhere\""]);
+    run(&["queue", "list", "--context", "nowhere"]).fails(2, &["\"nowhere\" does not exist"]);
     run(&["queue", "list", "--endpoint", "http://127.0.0.1:1", "--timeout", "1s"]).fails(4, &["127.0.0.1:1"]);
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }

@@ -1,4 +1,4 @@
-//! What the steps gave up: somebody looks at it, corrects the order, and has the step run again.
+//! Handles dead letters: corrects the failed order, then redrives its message so that the step runs again.
 
 use quorate_client::{Client, Delivery, Selector};
 

@@ -1,5 +1,5 @@
-//! The orders of a shop, as a project that uses Quorate: reserved, charged and shipped, each step by a worker
-//! of its own. The README says which file shows what.
+//! An example project that processes a shop's orders with Quorate. Separate workers reserve, charge and ship
+//! each order. The README describes each file.
 
 mod dead_letters;
 mod order;

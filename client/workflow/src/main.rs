@@ -1,4 +1,4 @@
-//! One tour through the shop, on the cluster of `quorate dev`: it prints what became of each order.
+//! Runs sample orders against `quorate dev` and prints the outcome of each.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! An order, and what all of its steps have in common.
+//! The order type, and helpers shared by all processing steps.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Customers who pay later: a reminder is due after a day, unless they were faster.
+//! Deferred payment: a reminder is delivered after a day, unless the customer's payment cancels it.
 
 use quorate_client::{Client, Handled, Job};
 

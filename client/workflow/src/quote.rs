@@ -1,4 +1,4 @@
-//! Request and reply: what does it cost?
+//! Price quotes, as an example of request and reply.
 
 use quorate_client::{Job, KvEntry, Transaction};
 use serde::{Deserialize, Serialize};

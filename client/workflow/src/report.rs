@@ -1,4 +1,4 @@
-//! The log of a day, read again: by the report of each night, or by anybody who asks.
+//! Replays a day's order events, for the nightly report or on demand.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! The queues, the schedule and the workers. A program may set everything up at each start.
+//! Creates the queues and the schedule, and starts the workers. It is safe to run at every startup.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The steps of an order. Each handler returns a transaction: the acknowledgement, the next step's message
-//! and the new state are stored together, or nothing is.
+//! The processing steps of an order. Each handler returns a transaction that atomically acknowledges its
+//! message, publishes the next step's message and stores the new status.
 
 use std::time::Duration;
 

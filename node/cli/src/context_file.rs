@@ -78,7 +78,7 @@ pub(super) fn directory() -> Option<PathBuf> {
 }
 
 pub(super) fn unknown(name: &str) -> Failure {
-    Failure::usage(format!("there is no context {name:?}"), "see `quorate context list`")
+    Failure::usage(format!("context {name:?} does not exist"), "see `quorate context list`")
 }
 
 /// A path as it is written down.

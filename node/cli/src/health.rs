@@ -36,7 +36,7 @@ enum Check {
     Ready,
     /// A majority of the voters is reachable.
     Quorum,
-    /// The cluster can tolerate one more voter failure.
+    /// The cluster keeps its quorum if one more voting node fails.
     QuorumCritical,
     /// No disk is low on space or stalled.
     Disk,

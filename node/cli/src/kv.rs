@@ -120,7 +120,7 @@ Examples:
 pub(super) struct Wait {
     /// The key.
     key: String,
-    /// Return when the version differs from this one; 0 stands for a key that does not exist.
+    /// Wait until the key's version differs from this one; 0: until the key exists.
     #[arg(long, value_name = "VERSION", default_value_t = 0)]
     since: u64,
     /// Maximum time to wait.

@@ -43,8 +43,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let mut of = &command;
     for word in &args.subcommand {
         of = of.find_subcommand(word).ok_or_else(|| {
-            let what =
-                format!("there is no subcommand {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
+            let what = format!("unknown subcommand {word:?} in `{}`", of.get_bin_name().unwrap_or("quorate"));
             Failure::usage(what, "`quorate help` lists the subcommands")
         })?;
     }

@@ -1,9 +1,9 @@
 //! The replicated state machine: a pure function from a store and a log entry to replies and effects.
 //!
 //! **Determinism.** Every node applies the same entries in the same order and must end with byte-identical
-//! rows (P10). Nothing here reads a clock (the entry carries the time), uses randomness or floats, iterates a
-//! hash map, or does I/O except through the given [`store::Store`]. Nothing is kept in memory between
-//! entries. Effects and replies depend only on the rows and the entry.
+//! rows (guarantee P10). Nothing here reads a clock (the entry carries the time), uses randomness or floats,
+//! iterates a hash map, or does I/O except through the given [`store::Store`]. Nothing is kept in memory
+//! between entries. Effects and replies depend only on the rows and the entry.
 //!
 //! **Totality.** [`apply`] returns for any input bytes, because a panic here would crash every node. An entry
 //! that this build cannot read is never skipped: it yields a distinct error ([`versions`]) and changes

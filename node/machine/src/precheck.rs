@@ -1,4 +1,4 @@
-//! Finds refusals on the leader without spending a log entry.
+//! Rejects failing commands on the leader without a log entry.
 //!
 //! A refusal changes nothing, so it need not be ordered in the log. It only has to hold in a state that has
 //! everything acknowledged before the request; the caller ensures that. Only refusals that clients retry in a

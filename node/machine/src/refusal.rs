@@ -290,7 +290,7 @@ pub enum Found {
     #[error("the last position of the queue is {0}")]
     Tail(u64),
     /// How many messages the subscription has.
-    #[error("the length of the subscription is {0}")]
+    #[error("the subscription's backlog is {0}")]
     Length(u64),
     /// This message is not leased under that token to whom the others are.
     #[error(

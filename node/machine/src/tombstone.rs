@@ -1,5 +1,5 @@
 //! Tombstones of deleted queues. They record where positions and lease tokens resume if the name is reused
-//! (P2, P4).
+//! (guarantees P2, P4).
 //!
 //! Transactions, reader cursors and fencing tokens in external databases identify a message or a lease by
 //! queue name. Positions and tokens are therefore never reused under a name, so a late reference is stale and

@@ -1,5 +1,5 @@
-//! Detects replica divergence at run time (P10): replicas that applied the same entries must hold the same
-//! rows.
+//! Detects replica divergence at run time (guarantee P10): replicas that applied the same entries must hold
+//! the same rows.
 //!
 //! Each replica keeps the state digests of its recent checkpoints; on an idle cluster the leader's current
 //! index also counts as one. A heartbeat requests the digest at a checkpoint, and the response carries it. On

@@ -153,13 +153,13 @@ impl Map {
         let txn = env.read_txn().map_err(failed)?;
         let table = |name| -> Result<Table, Error> {
             env.open_database(&txn, Some(name)).map_err(failed)?.ok_or_else(|| {
-                Error::corrupt(path.display().to_string(), format!("the table {name} is not there"))
+                Error::corrupt(path.display().to_string(), format!("the table {name} is missing"))
             })
         };
         let (rows, meta, in_log) = (table(ROWS)?, table(META)?, table(IN_LOG)?);
         match meta.get(&txn, owner::OWNER_KEY).map_err(failed)? {
             Some(row) => owner::check(path, row, identity)?,
-            None => return Err(Error::corrupt(path.display().to_string(), "its owner row is not there")),
+            None => return Err(Error::corrupt(path.display().to_string(), "its owner row is missing")),
         }
         let used = live_bytes([rows, meta, in_log], &txn).map_err(failed)?;
         // Committing a read transaction is what keeps its table handles open.

@@ -42,7 +42,7 @@ pub(crate) fn check(path: &Path, row: &[u8], identity: &Identity) -> Result<(), 
     }
     let format = u16::from_le_bytes([row[4], row[5]]);
     if row.len() == BYTES && XxHash3_64::oneshot(&row[..32]).to_le_bytes() != row[32..] {
-        return Err(Error::corrupt(place(), "its checksum does not fit"));
+        return Err(Error::corrupt(place(), "checksum mismatch"));
     }
     if format > FORMAT {
         return Err(Error::NewerFormat {

@@ -27,7 +27,7 @@ pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     let bad = |what: String| Error::corrupt(path.display().to_string(), what);
     let first = read_meta(&file, path, 0)?;
     if !first.page_bytes.is_power_of_two() || !(512..=65536).contains(&first.page_bytes) {
-        return Err(bad(format!("a page size of {} bytes", first.page_bytes)));
+        return Err(bad(format!("invalid page size of {} bytes", first.page_bytes)));
     }
     let second = read_meta(&file, path, u64::from(first.page_bytes))?;
     if second.page_bytes != first.page_bytes {
@@ -35,14 +35,14 @@ pub(crate) fn check(path: &Path) -> Result<u64, Error> {
     }
     // Each commit writes one meta page in turn, and an environment gets its name only after its first commit.
     if first.txn.abs_diff(second.txn) != 1 {
-        return Err(bad(format!("its meta pages are of transactions {} and {}", first.txn, second.txn)));
+        return Err(bad(format!("non-consecutive meta transactions {} and {}", first.txn, second.txn)));
     }
     let newest = if first.txn > second.txn { &first } else { &second };
     let claimed = newest.last_page.checked_add(1).and_then(|n| n.checked_mul(u64::from(first.page_bytes)));
     match claimed {
         Some(claimed) if claimed <= length => Ok(claimed),
-        Some(claimed) => Err(bad(format!("it has {length} bytes and its last transaction used {claimed}"))),
-        None => Err(bad("its last page is out of any range".into())),
+        Some(claimed) => Err(bad(format!("it is truncated: {length} bytes, expected at least {claimed}"))),
+        None => Err(bad("its last page number is out of range".into())),
     }
 }
 
@@ -53,7 +53,7 @@ fn read_meta(file: &File, path: &Path, at: u64) -> Result<Meta, Error> {
     match file.read_exact_at(&mut page, at) {
         Ok(()) => {}
         Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => {
-            return Err(bad("the file ends before it"));
+            return Err(bad("the file is truncated"));
         }
         Err(e) => return Err(Error::io("reading", path, &e)),
     }
@@ -61,10 +61,10 @@ fn read_meta(file: &File, path: &Path, at: u64) -> Result<Meta, Error> {
     let u32_at = |i: usize| u32::from(u16_at(i)) | u32::from(u16_at(i + 2)) << 16;
     let u64_at = |i: usize| u64::from(u32_at(i)) | u64::from(u32_at(i + 4)) << 32;
     if u16_at(10) & PAGE_IS_META == 0 || u32_at(PAGE_HEADER) != MAGIC {
-        return Err(bad("not a meta page of an environment"));
+        return Err(bad("not an LMDB meta page"));
     }
     if u32_at(PAGE_HEADER + 4) != VERSION {
-        return Err(bad("a version of LMDB's format that is not 1"));
+        return Err(bad("unsupported LMDB format version"));
     }
     Ok(Meta {
         page_bytes: u32_at(PAGE_HEADER + 24),

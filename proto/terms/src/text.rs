@@ -1,4 +1,4 @@
-//! Reads text as people save it: with or without a byte order mark, with LF or CRLF line ends.
+//! Decodes text files, with or without a byte order mark, with LF or CRLF line ends.
 //!
 //! Every text file that the product reads goes through here, so that each gives the same result as a clean
 //! one, or an error that names the cause.

@@ -1,4 +1,4 @@
-//! The record of administrative acts, naively: all of them.
+//! The reference model's audit log, which keeps every administrative operation.
 
 use quorate_machine::command::{Act, Command, Op, Recorded};
 use quorate_machine::reply::{Outcome, Refusal};

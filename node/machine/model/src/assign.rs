@@ -1,4 +1,4 @@
-//! Who gets what, in the model.
+//! Assigns ready messages to consumers in the reference model.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

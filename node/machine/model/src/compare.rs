@@ -1,4 +1,4 @@
-//! The machine held against the model.
+//! Compares the state machine's responses, effects and state with the reference model's.
 
 use std::fmt::Debug;
 

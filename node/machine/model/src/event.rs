@@ -1,4 +1,4 @@
-//! What became of a message, as the model's traces have it.
+//! Message lifecycle events in the reference model's traces.
 
 use quorate_machine::tables::EventKind;
 

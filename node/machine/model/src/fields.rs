@@ -1,4 +1,4 @@
-//! Which values a command's fields may have, and what is meant where a zero says «the default».
+//! The reference model's valid ranges for command fields, and the defaults that replace zero values.
 
 use prost::Message as _;
 use quorate_machine::command::{

@@ -1,4 +1,4 @@
-//! What a filter takes, and whether it means something.
+//! Validates and evaluates subscription filters in the reference model.
 
 use quorate_machine::command::Filter;
 use quorate_machine::message::Message;

@@ -1,4 +1,4 @@
-//! What the model's subscriptions forward.
+//! Forward rules (dead-lettering) in the reference model.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! Messages that subscriptions gave up, and copies of them that are to be published.
+//! Messages that triggered a forward rule in the reference model, and their copies awaiting publication.
 
 use quorate_machine::command::ForwardOn;
 use quorate_machine::message::{self, Header};

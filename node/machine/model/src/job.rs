@@ -1,4 +1,4 @@
-//! An unpark of so many messages that it goes on over several entries.
+//! The reference model's background jobs: redrives and discards that span several log entries.
 
 use bytes::Bytes;
 use quorate_machine::command::{Action, Selector};

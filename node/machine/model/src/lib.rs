@@ -1,15 +1,14 @@
-//! The naive model of the replicated state machine: a struct for each message in each subscription, vectors
-//! and loops. It shares no code with the machine but the types of its interface, and says each rule of
-//! `docs/semantics.md` in the plainest way.
+//! A simple reference model of the replicated state machine, used as a test oracle. It keeps one struct per
+//! message and subscription, shares only interface types with the real machine, and implements each rule of
+//! `docs/semantics.md` directly.
 //!
-//! [`naive::Naive`] answers commands; [`view`] brings its answers and the machine's into one form;
-//! [`compare`] holds one against the other. The machine's tests feed both with random commands, the simulator
-//! with a run's committed log.
+//! [`naive::Naive`] executes commands, [`view`] normalizes its responses and the machine's, and [`compare`]
+//! checks that they match. The machine's tests feed both with random commands; the simulator feeds them a
+//! run's committed log.
 //!
-//! Bounds that only keep the machine's work small are not modelled: how many deadlines and rows one tick
-//! carries out, how many queues, producers and consumers there may be, how many bytes a namespace may store,
-//! how many messages a subscription looks at in an entry, how many batches leave in one, how many messages
-//! wait to be forwarded, and that an unpark of many messages, or of so many a second, becomes a job.
+//! Limits that only bound the machine's work are not modelled: deadlines and rows per tick; the number of
+//! queues, producers and consumers; bytes per namespace; messages scanned and batches removed per entry;
+//! pending forwards; and the conversion of a large or rate-limited unpark into a job.
 
 mod acts;
 mod assign;

@@ -1,4 +1,4 @@
-//! The model's state.
+//! The reference model's state: namespaces, queues, subscriptions and messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Namespaces, naively. What is stored in them is not counted: when the machine sweeps is its own affair.
+//! Namespaces in the reference model. Stored bytes are not counted, because they depend on when the real
+//! machine collects garbage.
 
 use quorate_machine::command::{PutNamespace, Quotas};
 use quorate_machine::reply::{Outcome, Refusal, Reply};

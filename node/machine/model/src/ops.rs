@@ -1,4 +1,4 @@
-//! Which command is carried out where.
+//! Applies a log entry to the reference model, dispatching each command to its handler.
 
 use quorate_machine::command::{Batch, Op};
 use quorate_machine::reply::{Outcome, Refusal, Reply};

@@ -1,4 +1,4 @@
-//! The model's order domains: what stands behind what, and what happens there when a message goes back.
+//! Message ordering in the reference model: ordering domains, and the leases that a requeue revokes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The model's failures: messages that are exhausted, and what is parked.
+//! Exhausted and parked (dead-lettered) messages in the reference model.
 
 use bytes::Bytes;
 use quorate_machine::command::{Action, ForwardOn, OnExhausted, Selector, Unpark};

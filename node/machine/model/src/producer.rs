@@ -1,4 +1,4 @@
-//! What the model knows of a producer.
+//! The state of a producer session in the reference model.
 
 use std::collections::BTreeMap;
 

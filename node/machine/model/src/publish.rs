@@ -1,4 +1,4 @@
-//! The model's producers.
+//! Producer sessions and publishing in the reference model.
 
 use std::collections::BTreeMap;
 

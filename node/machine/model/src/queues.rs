@@ -1,4 +1,4 @@
-//! The model's queues: created, changed, emptied and deleted.
+//! Creates, updates, purges and deletes queues in the reference model.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the model's queues retain.
+//! Message retention in the reference model.
 
 use quorate_machine::command::{ForwardOn, Retain};
 use quorate_machine::effect::Effect;

@@ -1,4 +1,4 @@
-//! The model's consumers.
+//! Consumer sessions in the reference model.
 
 use quorate_machine::command::{Attach, Away, Credit, Detach, Order};
 use quorate_machine::effect::Effect;

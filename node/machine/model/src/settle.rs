@@ -1,4 +1,4 @@
-//! The model's settles.
+//! Settles leases (ack, retry, release, extend, park) in the reference model.
 
 use quorate_machine::command::{Outcome as To, Settle, SettleRange};
 use quorate_machine::effect::Effect;

@@ -1,4 +1,4 @@
-//! The model's subscriptions: created, changed, moved and deleted; and how they look at messages.
+//! Subscriptions in the reference model: create, update, seek, delete, and scanning of messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

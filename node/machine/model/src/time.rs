@@ -1,7 +1,7 @@
-//! What time brings about in the model: messages expire, fall due, are ready again, and leases end.
+//! Timers in the reference model: message expiry, delays, retries and lease expiry.
 //!
-//! All that is due is put in order, and carried out piece by piece. If the machine says how far it got
-//! ([`Naive::told`]), the model does as much, and notes in [`Naive::wrong`] if that was not what came first.
+//! Due timers are sorted and processed one at a time. If the machine reports its progress ([`Naive::told`]),
+//! the model does the same amount of work, and records any ordering mismatch in [`Naive::wrong`].
 
 use quorate_machine::command::{Away, ForwardOn, Reschedule};
 use quorate_machine::effect::Effect;

@@ -1,4 +1,4 @@
-//! The model's traces: all that became of each message.
+//! The reference model's message traces: every lifecycle event of each message.
 
 use quorate_machine::tables::EventKind;
 

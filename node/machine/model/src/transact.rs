@@ -1,5 +1,5 @@
-//! The model's transactions: everything is tried on the state itself, and if something is refused, the state
-//! is what it was before.
+//! Transactions in the reference model. They modify the state directly, and restore it if any part is
+//! rejected.
 
 use bytes::Bytes;
 use prost::Message as _;

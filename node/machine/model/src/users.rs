@@ -1,4 +1,4 @@
-//! Users, naively.
+//! Users in the reference model.
 
 use prost::Message as _;
 use quorate_machine::command::{Command, Grant, PutUser, User};

@@ -1,4 +1,4 @@
-//! What a command may say, whatever the state is. It is looked at before anything else, in the order of the
+//! Stateless command validation in the reference model. It runs before any other check, in the order of the
 //! fields below.
 
 use quorate_machine::command::{Condition, Filter, LeaseRange, Op, Order, Outcome, SettleRange, Transact};

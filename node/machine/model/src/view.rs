@@ -1,5 +1,5 @@
-//! Brings the machine's answers and the model's into one form: message by message, since where runs begin and
-//! end is the machine's own affair.
+//! Normalizes the responses of the machine and the reference model for comparison. Ranges are expanded into
+//! single messages, because their boundaries are an implementation detail.
 
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::read::{Peeked, Stat, State, TraceEvent};

@@ -2,7 +2,7 @@
 //!
 //! A client that opens a session by name alone becomes its holder. Only the holder may resume it: resuming
 //! resends unconfirmed messages under their old sequence numbers, which would be mistaken for duplicates if
-//! another client had used the session in between (P5).
+//! another client had used the session in between (guarantee P5).
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -1,4 +1,4 @@
-//! Idempotent publishing: messages are appended once, however often they are resent (P5).
+//! Idempotent publishing: messages are appended once, however often they are resent (guarantee P5).
 //!
 //! A session's batches have consecutive sequence numbers. A resent batch is answered from stored receipts,
 //! which are kept until the producer acknowledges them. If only the start of a batch is known, the remainder

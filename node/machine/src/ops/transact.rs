@@ -1,4 +1,4 @@
-//! Atomic transactions (P6).
+//! Atomic transactions (guarantee P6).
 //!
 //! The parts are applied in sequence, preconditions first; a rejected part rolls back the earlier ones.
 //! Within a producer session a transaction is applied at most once, and its receipt is kept until the

@@ -1,5 +1,5 @@
-//! Read-only queries of the state (P7). Results are exact and never need a scan of the backlog. A query sees
-//! only what the given store holds, so the caller must choose a store that is recent enough.
+//! Read-only queries of the state (guarantee P7). Results are exact and never need a scan of the backlog. A
+//! query sees only what the given store holds, so the caller must choose a store that is recent enough.
 
 mod acts;
 mod consumers;

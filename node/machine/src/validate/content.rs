@@ -26,7 +26,7 @@ const FIELDS_MAX: usize = 16;
 pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refusal> {
     let unreadable = |e: prost::DecodeError| Refusal::Invalid {
         field: "messages",
-        problem: format!("one cannot be read: {e}").into(),
+        problem: format!("a message cannot be decoded: {e}").into(),
     };
     if encoded.len() > UNCOUNTED_BYTES_MAX {
         let fields = count_fields(encoded).map_err(unreadable)?;

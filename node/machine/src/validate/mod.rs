@@ -33,7 +33,7 @@ use field::{at_most, invalid, namespace};
 
 pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
     if Name::of("name", &command.name)? == Name::DEFAULT && command.quotas.is_none() {
-        return invalid("name", "the namespace default is always there");
+        return invalid("name", "the default namespace cannot be deleted");
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
 fn start(start: &Start) -> Result<(), Refusal> {
     match StartKind::try_from(start.kind) {
         Ok(_) => Ok(()),
-        Err(_) => invalid("start", format!("{} is not known", start.kind)),
+        Err(_) => invalid("start", format!("unknown value {}", start.kind)),
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
     ProducerName::of(&command.session)?;
     let given = command.holder.len();
     if given != PRODUCER_HOLDER_BYTES {
-        return invalid("holder", format!("{given} bytes, and it must be {PRODUCER_HOLDER_BYTES}"));
+        return invalid("holder", format!("got {given} bytes, must be {PRODUCER_HOLDER_BYTES}"));
     }
     ttl_ms(command.ttl_ms).map(drop)
 }
@@ -108,12 +108,12 @@ pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
 pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
     if !matches!(Action::try_from(command.action), Ok(Action::Redrive | Action::Discard)) {
-        return invalid("action", "is not known");
+        return invalid("action", "unknown value");
     }
     let selector = &command.selector;
     let (from, to) = (selector.from_position, selector.to_position);
     if to != 0 && from > to {
-        return invalid("selector", format!("{from} is behind {to}"));
+        return invalid("selector", format!("start position {from} is after end position {to}"));
     }
     let key_bytes = selector.key.as_ref().map_or(0, |key| key.len() as u64);
     at_most("selector", key_bytes, MESSAGE_KEY_BYTES_MAX as u64, "bytes of a key")?;

@@ -33,7 +33,7 @@ pub(crate) fn records(
             return Ok(records);
         }
     }
-    Err(record::damaged(shard.id, from, "it is in the log and cannot be found on disk"))
+    Err(record::damaged(shard.id, from, "it is indexed but missing on disk"))
 }
 
 /// See [`ShardLog::check`](super::ShardLog::check).
@@ -88,7 +88,7 @@ fn plan(memory: &Memory, shard: ShardId, from: u64, to: u64, max_bytes: u64) -> 
         let bytes = match (recent, place) {
             (Some(recent), _) => recent.payload.len(),
             (None, Some(place)) => place.bytes as usize - HEADER_BYTES,
-            (None, None) => return Err(record::damaged(shard, index, "it is in the log and nowhere")),
+            (None, None) => return Err(record::damaged(shard, index, "the record is missing")),
         };
         if index > from && bytes as u64 > left {
             break;
@@ -147,7 +147,7 @@ fn decode(shard: ShardId, from: u64, bytes: &Bytes, places: &[Place]) -> Result<
         let at = (place.at - start) as usize;
         let (record, header) = record::decode(shard, index, &bytes.slice(at..at + place.bytes as usize))?;
         if header.checksum != place.checksum && !planted(Bug::ChecksumIgnored) {
-            return Err(record::damaged(shard, index, "it is not the record that was written"));
+            return Err(record::damaged(shard, index, "it differs from the record written"));
         }
         Ok(record)
     };

@@ -92,11 +92,11 @@ pub(crate) fn damaged(shard: ShardId, index: u64, what: impl Into<String>) -> Er
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
     let bad = |what: &str| damaged(shard, index, what);
     let (Some(header), Some((h, payload))) = (peek(value), value.split_first_chunk::<HEADER_BYTES>()) else {
-        return Err(bad("no record begins here"));
+        return Err(bad("invalid record header"));
     };
     // The checksum of every version covers the version in the same way, so rot is not mistaken for progress.
     if sum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
-        return Err(bad("the checksum does not fit"));
+        return Err(bad("checksum mismatch"));
     }
     if header.version > VERSION {
         return Err(Error::NewerFormat {
@@ -109,7 +109,7 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
         return Err(bad(&format!("it is the record of shard {} index {}", header.shard, header.id.index)));
     }
     if header.len as usize != payload.len() {
-        return Err(bad("the length does not fit"));
+        return Err(bad("length mismatch"));
     }
     // The checksum fits, so it is what was written: by a program that knows more kinds.
     let kind = Kind::from_byte(header.kind).ok_or_else(|| Error::NewerFormat {

@@ -66,7 +66,7 @@ impl<'a> Work<'a> {
             let touched = self.touch(shard);
             let (head, index) = (&mut touched.head, record.id.index);
             if head.next().is_some_and(|next| next != index) {
-                let what = format!("it was to be written after {:?}", head.last);
+                let what = format!("it should have followed {:?}", head.last);
                 return Err(damaged(shard.id, index, what));
             }
             if !head.has_records() {
@@ -105,7 +105,7 @@ impl Touched {
         let memory = self.shard.memory.read();
         let found = memory.index.id(id.index).zip(memory.index.get(id.index));
         let (found, place) =
-            found.ok_or_else(|| damaged(self.shard.id, id.index, "it is in the log and not on disk"))?;
+            found.ok_or_else(|| damaged(self.shard.id, id.index, "it is indexed but not on disk"))?;
         self.same(found, id).map(|()| place.checksum)
     }
 

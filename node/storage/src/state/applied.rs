@@ -61,14 +61,14 @@ pub(crate) fn decode(row: &[u8], path: &str) -> Result<Applied, Error> {
     let bad = |what: &str| Error::corrupt(place(), what);
     let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
     if row.len() < 6 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {
-        return Err(bad("the checksum does not fit"));
+        return Err(bad("checksum mismatch"));
     }
     let version = u16::from_le_bytes([row[4], row[5]]);
     if version > VERSION {
         return Err(Error::NewerFormat { what: place(), found: version, supported: VERSION });
     }
     if row.len() < FIXED || row[32..36] != ((row.len() - FIXED) as u32).to_le_bytes() {
-        return Err(bad("the length does not fit"));
+        return Err(bad("length mismatch"));
     }
     let word = |i: usize| row[i..i + 8].iter().rev().fold(0u64, |n, b| n << 8 | u64::from(*b));
     let last = (row[6] & 1 == 1).then(|| LogId { term: word(8), node: word(16), index: word(24) });

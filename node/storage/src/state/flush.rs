@@ -151,7 +151,7 @@ impl Flusher {
                 let place = match stored {
                     Some(Stored::InLog(place)) if place.index == index => place,
                     _ => {
-                        let what = format!("it notes that {} is in record {index}", key.escape_ascii());
+                        let what = format!("stale reference from {} to record {index}", key.escape_ascii());
                         return Err(Error::corrupt(map.path().display().to_string(), what).into());
                     }
                 };

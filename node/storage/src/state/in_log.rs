@@ -143,7 +143,7 @@ pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Resu
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());
     }
-    let what = format!("the row {} is in record {index}, which nobody noted", key.escape_ascii());
+    let what = format!("the reference from row {} to log record {index} is missing", key.escape_ascii());
     Err(Error::corrupt(map.path().display().to_string(), what).into())
 }
 
@@ -167,8 +167,8 @@ fn parse<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], 
             Ok((u64::from_be_bytes(*index), row, u32::from_le_bytes(*len)))
         }
         _ => {
-            let place = format!("the note {} of {}", key.escape_ascii(), map.path().display());
-            Err(Error::corrupt(place, "the checksum does not fit"))
+            let place = format!("the log reference {} of {}", key.escape_ascii(), map.path().display());
+            Err(Error::corrupt(place, "checksum mismatch"))
         }
     }
 }

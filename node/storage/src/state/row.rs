@@ -55,12 +55,12 @@ pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'
     let (found, value) = row.split_first_chunk::<HEADER_BYTES>().ok_or_else(|| bad("it is too short"))?;
     let kind = found[HEADER_BYTES - 1];
     if *found != header(key, kind, value) && !planted(Bug::ChecksumIgnored) {
-        return Err(bad("the checksum does not fit"));
+        return Err(bad("checksum mismatch"));
     }
     match kind {
         INLINE => Ok(Stored::Inline(value)),
-        IN_LOG => Place::decode(value).map(Stored::InLog).ok_or_else(|| bad("it says no place")),
-        _ => Err(bad("its kind is not known")),
+        IN_LOG => Place::decode(value).map(Stored::InLog).ok_or_else(|| bad("invalid log offset")),
+        _ => Err(bad("unknown row kind")),
     }
 }
 
