@@ -152,7 +152,7 @@ Examples:
     Explain(explain::Args),
     /// List a subscription's consumers and their in-flight messages.
     Consumers(consumers::Args),
-    /// List producer sessions.
+    /// List producer sessions, which deduplicate retried publishes.
     Producers(producers::Args),
     /// List, redrive, discard or move parked (dead-lettered) messages.
     #[command(

@@ -1,4 +1,4 @@
-//! The hashes that represent message keys and ids in rows. Frozen, like the tables.
+//! The hashes that represent message keys and ids in rows. They are stored, so they must never change.
 
 use twox_hash::{XxHash3_64, XxHash3_128};
 
