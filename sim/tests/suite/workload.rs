@@ -45,7 +45,7 @@ pub fn tests() -> Vec<Trial> {
 
 pub fn run(seed: &str, dir: &Path) -> Result<String, String> {
     let seed: u64 = seed.parse().expect("a seed");
-    let trial = trial::run(seed, 20, !seed.is_multiple_of(3), dir).map_err(|e| e.to_string())?;
+    let trial = trial::run(seed, 20, !seed.is_multiple_of(3), dir)?;
     if !trial.problems.is_empty() {
         return Err(format!("{}\n{}", trial.history, trial.problems.join("; ")));
     }

@@ -1,10 +1,9 @@
-//! Migrates consumers after a seek or a purge, and ends them after their subscription is deleted.
+//! Updates a subscription's consumers after a seek, a purge or a deletion, a few per entry.
 //!
-//! Consumers are indexed by the subscription's seat, an id that never changes. A seek or a purge gives the
-//! subscription a new internal id immediately. Its consumers migrate one by one within the entry's work
-//! budget, and later ticks handle the rest. A migrating consumer drops its old leases one by one, and gets
-//! new messages once all are dropped. The old leases are void from the start, because nothing reads the old
-//! id. The consumers of a deleted subscription are likewise ended one by one, and are unusable meanwhile.
+//! A seek or a purge gives the subscription a new internal id at once, which voids its old leases. Its
+//! consumers are listed under a second, permanent id (the "seat"). Each one drops its old leases and then
+//! gets messages again; later ticks do what the entry's work budget leaves. The consumers of a deleted
+//! subscription are ended the same way, and are unusable meanwhile.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};

@@ -96,7 +96,7 @@ impl Log {
         let lock = claim::claim(&path, &identity)?;
         let Recovered { live, free, named, chain, shards, torn } = recover::recover(&path, seed(&identity))?;
         if identity.voted && live.last().is_none() {
-            return Err(amnesia("log/ contains no batch"));
+            return Err(amnesia("the log directory contains no entries"));
         }
         let room = Arc::new(LogSpace::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
