@@ -66,7 +66,7 @@ fn half_sent_requests_take_a_bounded_amount_of_memory_and_hold_up_nobody() {
             // Those that found room have a minute and more to go on; the others have been refused by now.
             if call.is_finished() {
                 let says = call.await.expect("no panic");
-                assert!(says.contains("partially received"), "{says}");
+                assert!(says.contains("partially%20received"), "{says}");
                 refused += 1;
             } else {
                 call.abort();

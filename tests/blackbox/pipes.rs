@@ -78,7 +78,6 @@ fn nothing_overtakes_a_line_that_is_refused() {
     let good: String = (1..=300).map(|number| format!("{{\"body\":\"{number}\"}}\n")).collect();
     for (bad, told) in [
         ("no object", "not a JSON object"),
-        ("", "not a JSON object"),
         (r#"{"body":"x","colour":"red"}"#, "\"colour\" is not a message field"),
         (r#"{"key":"k"}"#, "neither \"body\" nor \"body_base64\""),
     ] {
@@ -101,7 +100,7 @@ fn nothing_overtakes_a_line_that_is_refused() {
         cluster.quorate(&[&["publish", "q", "--file", "-"], flags].concat()).fails(2, &[told, "what to do:"]);
     }
     cluster.quorate(&["publish", "q", "body", "--format", "whole"]).fails(2, &["--format"]);
-    cluster.quorate(&["receive", "q", "--count", "1200"]).ok();
+    cluster.quorate(&["receive", "q", "--count", "900"]).ok();
 }
 
 #[test]

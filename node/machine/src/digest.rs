@@ -34,7 +34,7 @@ pub(crate) struct Digested<'a, S> {
 }
 
 /// Whether a write looks if the row is what its caller says: that costs too much in production.
-const CHECKS_WRITES: bool = cfg!(debug_assertions) || quorate_simpoint::SIMULATED;
+const CHECKS_WRITES: bool = crate::CHECKS;
 
 /// How many chunks are remembered.
 const MEMOS_MAX: usize = 4;

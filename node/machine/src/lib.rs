@@ -61,3 +61,6 @@ pub use versions::{ApplyError, Unreadable, Versions};
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
 pub const FORMAT_VERSION: u32 = 1;
+
+/// Whether internal checks are on that cost too much in production.
+const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -43,7 +43,7 @@ impl MemoryStore {
 
 /// Applies an entry. In a build for tests the machine on this store is compiled here once, and not again in
 /// every test that uses it.
-#[cfg(debug_assertions)]
+#[cfg(feature = "checks")]
 pub fn apply(
     store: &mut MemoryStore,
     entry: &Bytes,
@@ -53,7 +53,7 @@ pub fn apply(
 }
 
 /// Whether the state is sound, compiled here once as well.
-#[cfg(debug_assertions)]
+#[cfg(feature = "checks")]
 pub fn check(store: &MemoryStore) -> Result<(), String> {
     crate::check::check(store)
 }

@@ -363,7 +363,7 @@ pub(crate) fn carve<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<Run, StoreError> {
-    if cfg!(debug_assertions) || quorate_simpoint::SIMULATED {
+    if crate::CHECKS {
         assert!(run.first <= from && from < to && to <= run.end(), "{from}..{to} of {run:?}");
     }
     erase(tx, sub, run)?;

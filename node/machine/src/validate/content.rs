@@ -111,6 +111,6 @@ mod tests {
         let many = Bytes::from([0x22, 0].repeat(8 << 20));
         assert_eq!(over(refused(&many)).0, 8 << 20);
         let torn = many.slice(..many.len() - 1);
-        assert!(refused(&torn).to_string().contains("cannot be read"));
+        assert!(refused(&torn).to_string().contains("cannot be decoded"));
     }
 }
