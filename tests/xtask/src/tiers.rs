@@ -15,7 +15,7 @@ pub fn tidy() -> bool {
 
 /// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
 pub fn check() -> bool {
-    // The two that are skipped fill entries to their limits, which takes minutes.
+    // The one that is skipped fills entries to their limits, which takes a minute.
     let tests = "--lib --bins --test machine --test model -- --skip touches_more_rows_than";
     lint::format()
         && tidy()

@@ -207,6 +207,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
 const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]
+#[ignore = "full tier: slow; `bounded` and `bounded_wide` guard P12 in CI"]
 fn no_verb_touches_more_rows_than_an_entry_may() {
     let (mut most, mut op) = (0, String::new());
     apply_all(TRACES[1], untimed, |name, rows, _| {
