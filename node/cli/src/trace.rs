@@ -53,7 +53,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     for one in events {
         let (attempt, token) = (or_none(one.attempt.into()), or_none(one.token));
         let at = rfc3339(one.time_ms);
-        out.add_row([at, one.event, one.subscription, attempt, token, one.name, one.user, one.reason]);
+        let reason = if one.event.contains("forward") { plain_forward(&one.reason) } else { one.reason };
+        out.add_row([at, one.event, one.subscription, attempt, token, one.name, one.user, reason]);
     }
     print_table(&out)
+}
+
+/// Rewords the stored reason of a failed forward for the table. JSON output keeps the stored text.
+fn plain_forward(reason: &str) -> String {
+    reason
+        .replace("it has no room", "the target queue is full or a limit was reached")
+        .replace("it came from there", "forwarding would loop or pass through too many queues")
+        .replace("it does not take such messages", "the target queue rejected the message as invalid")
 }

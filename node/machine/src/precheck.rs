@@ -96,7 +96,7 @@ fn room(store: &impl Read, id: QueueId, attributes: u32, lengths: &[u32]) -> Res
 }
 
 fn rows(store: &impl Read, id: QueueId) -> Result<(Queue, Vec<(SubId, Sub)>), StoreError> {
-    let missing = |what: &str| StoreError(format!("{what} of {id:?} has no row"));
+    let missing = |what: &str| StoreError(format!("{what} of {id:?} has no record"));
     let queue: Queue = row::get(store, &key::queue(id))?.ok_or_else(|| missing("the queue"))?;
     let mut subs = Vec::with_capacity(queue.subs.len());
     for sub in &queue.subs {

@@ -189,7 +189,7 @@ pub enum Refusal {
         found: Found,
     },
     /// A limit of [`crate::limits`] is reached.
-    #[error("limit reached: at most {limit} {what}")]
+    #[error("limit reached: at most {limit} {}", plain_limit(what))]
     LimitReached {
         /// What there are too many of.
         what: &'static str,
@@ -304,4 +304,21 @@ pub enum Found {
 
 fn key_with(version: u64) -> String {
     if version == 0 { "the key is absent".into() } else { format!("the key has version {version}") }
+}
+
+/// The wording of a limit for people. Clients still receive `what` unchanged in the error details.
+fn plain_limit(what: &str) -> &str {
+    if what.starts_with("rows that a transaction") {
+        "stored records accessed by one transaction; split it into smaller transactions"
+    } else if what.starts_with("rows in which a publish") {
+        "deduplication lookups in one publish; publish fewer messages at once"
+    } else if what.starts_with("leases that are held while") {
+        "leased messages during a purge; first seek each subscription to the latest message to revoke leases"
+    } else if what.starts_with("subscriptions that the publishes") {
+        "subscriptions receiving messages from one transaction"
+    } else if what.starts_with("queues whose routes begin") {
+        "queues with routes that start with the same subject segment"
+    } else {
+        what
+    }
 }

@@ -8,7 +8,10 @@ use bytes::Bytes;
 /// A failed read or write of the store. The entry that met it was not applied, and the process must not go
 /// on with this store: what it holds is no longer known.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("the state store failed: {0}")]
+#[error(
+    "the state store failed: this node's stored queue data is inconsistent or inaccessible (check its disk \
+     and restart it; report a bug if this recurs): {0}"
+)]
 pub struct StoreError(pub String);
 
 /// Ordered reads. Keys are at most [`crate::limits::KEY_BYTES_MAX`] long and never empty.

@@ -282,7 +282,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A queue that is known to exist.
     pub(crate) fn queue(&mut self, id: QueueId) -> Result<&mut Queue, StoreError> {
-        self.find_queue(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no row")))
+        self.find_queue(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no record")))
     }
 
     pub(crate) fn find_sub(&mut self, id: SubId) -> Result<&mut Option<Sub>, StoreError> {
@@ -291,7 +291,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A subscription that is known to exist.
     pub(crate) fn sub(&mut self, id: SubId) -> Result<&mut Sub, StoreError> {
-        self.find_sub(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no row")))
+        self.find_sub(id)?.as_mut().ok_or_else(|| StoreError(format!("{id:?} has no record")))
     }
 
     pub(crate) fn find_producer(&mut self, id: u64) -> Result<&mut Option<Producer>, StoreError> {
@@ -332,7 +332,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// A consumer whose row is known to be there; its subscription may be gone.
     pub(crate) fn consumer(&mut self, id: u64) -> Result<&Consumer, StoreError> {
-        self.find_consumer(id)?.ok_or_else(|| StoreError(format!("consumer {id} has no row")))
+        self.find_consumer(id)?.ok_or_else(|| StoreError(format!("consumer {id} has no record")))
     }
 
     /// Changes, adds or removes a consumer. The only way to: it keeps the index of who waits with credit

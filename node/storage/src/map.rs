@@ -159,7 +159,7 @@ impl Map {
         let (rows, meta, in_log) = (table(ROWS)?, table(META)?, table(IN_LOG)?);
         match meta.get(&txn, owner::OWNER_KEY).map_err(failed)? {
             Some(row) => owner::check(path, row, identity)?,
-            None => return Err(Error::corrupt(path.display().to_string(), "its owner row is missing")),
+            None => return Err(Error::corrupt(path.display().to_string(), "its owner record is missing")),
         }
         let used = live_bytes([rows, meta, in_log], &txn).map_err(failed)?;
         // Committing a read transaction is what keeps its table handles open.

@@ -36,9 +36,9 @@ pub(crate) fn encode(identity: &Identity) -> [u8; BYTES] {
 
 /// Fails unless `row` was written by `identity` in a format that is understood.
 pub(crate) fn check(path: &Path, row: &[u8], identity: &Identity) -> Result<(), Error> {
-    let place = || format!("the owner row of {}", path.display());
+    let place = || format!("the owner record of {}", path.display());
     if row.len() < 6 || &row[..4] != MAGIC {
-        return Err(Error::corrupt(place(), "it is not an owner row"));
+        return Err(Error::corrupt(place(), "it is not an owner record"));
     }
     let format = u16::from_le_bytes([row[4], row[5]]);
     if row.len() == BYTES && XxHash3_64::oneshot(&row[..32]).to_le_bytes() != row[32..] {

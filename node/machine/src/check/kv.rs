@@ -14,7 +14,7 @@ use crate::tables::{Table, key};
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, Namespace>, String> {
     let mut counts: BTreeMap<u32, Namespace> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Kv))? {
-        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "row key is too short")?);
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "record key is too short")?);
         let name = String::from_utf8(key[5..].to_vec()).map_err(|_| "key is not valid UTF-8")?;
         let Value { version, value, expires_ms } = row::decode(&key, value).map_err(failed)?;
         let counts = counts.entry(namespace).or_default();
@@ -27,8 +27,10 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
         }
     }
     for (key, value) in scan(store, &key::all(Table::Receipt))? {
-        let (id, seq) =
-            (key[1..9].try_into().map_err(|_| "row key is too short")?, key::last_u64(&key).map_err(failed)?);
+        let (id, seq) = (
+            key[1..9].try_into().map_err(|_| "record key is too short")?,
+            key::last_u64(&key).map_err(failed)?,
+        );
         let id = u64::from_be_bytes(id);
         row::decode::<Transacted>(&key, value).map_err(failed)?;
         let producer: Option<Producer> = row::get(store, &key::producer(id)).map_err(failed)?;

@@ -29,7 +29,9 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
         check_lane(id, sub, &lane, &members).map_err(|what| format!("{id:?}, lane {lane_id:x}: {what}"))?;
         for (position, _) in members.iter().filter(|(position, state)| is_queued(&lane, *position, state)) {
             let row = store.get(&key::queued(id, lane_id, *position)).map_err(failed)?;
-            ensure(row.is_some(), || format!("{id:?}: {position} is not queued in {lane_id:x}"))?;
+            ensure(row.is_some(), || {
+                format!("{id:?}: {position} is not queued in ordering group {lane_id:x}")
+            })?;
         }
         queued += lane.queued;
         if lane.next != 0 {
@@ -38,15 +40,15 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
         if lane.parked {
             parked += lane.waiting;
             let row = store.get(&key::parked_lane(id, lane_id)).map_err(failed)?;
-            ensure(row.is_some(), || format!("{id:?}: lane {lane_id:x} is not listed as parked"))?;
+            ensure(row.is_some(), || format!("{id:?}: ordering group {lane_id:x} is not listed as parked"))?;
         }
     }
-    ensure(members.is_empty(), || format!("{id:?}: missing lane for {members:?}"))?;
+    ensure(members.is_empty(), || format!("{id:?}: missing ordering group for {members:?}"))?;
     ensure(parked == sub.queued_parked, || {
         format!("{id:?}: parked counter is {}, expected {parked}", sub.queued_parked)
     })?;
     let rows = scan(store, &key::of_sub(Table::Queued, id))?.len() as u64;
-    ensure(rows == queued, || format!("{id:?}: {rows} rows for {queued} queued messages"))?;
+    ensure(rows == queued, || format!("{id:?}: {rows} records for {queued} queued messages"))?;
     next.sort();
     let rows: Vec<Vec<u8>> =
         scan(store, &key::of_sub(Table::Next, id))?.into_iter().map(|(key, _)| key.to_vec()).collect();
@@ -58,13 +60,15 @@ fn is_queued(lane: &Lane, position: u64, state: &State) -> bool {
 }
 
 fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Result<(), String> {
-    ensure(!lane.is_void(), || "lane is empty".into())?;
+    ensure(!lane.is_void(), || "ordering group is empty".into())?;
     let leased: Vec<u64> = members
         .iter()
         .filter(|(_, state)| matches!(state, State::Leased { .. }))
         .map(|(position, _)| *position)
         .collect();
-    ensure(leased == lane.leased, || format!("{leased:?} are leased, but the lane lists {:?}", lane.leased))?;
+    ensure(leased == lane.leased, || {
+        format!("{leased:?} are leased, but the ordering group lists {:?}", lane.leased)
+    })?;
     let foreign = members
         .iter()
         .find(|(_, state)| matches!(state, State::Leased { consumer, .. } if *consumer != lane.holder));
@@ -75,10 +79,10 @@ fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Res
     let offered: Vec<u64> =
         members.iter().filter(|(_, state)| *state == State::Ready).map(|(position, _)| *position).collect();
     ensure(offered == [lane.offered] || lane.offered == 0 && offered.is_empty(), || {
-        format!("{offered:?} are ready, but the lane offers {}", lane.offered)
+        format!("{offered:?} are ready, but the ordering group offers {}", lane.offered)
     })?;
     let closed = lane.parked || !leased.is_empty();
-    ensure(!closed || lane.offered == 0, || format!("closed lane offers {}", lane.offered))?;
+    ensure(!closed || lane.offered == 0, || format!("closed ordering group offers {}", lane.offered))?;
     let waiting = members.iter().filter(|(_, state)| *state == State::Waiting).count() as u64;
     ensure(waiting == lane.waiting, || {
         format!("{waiting} messages are waiting, but the counter is {}", lane.waiting)
@@ -86,9 +90,9 @@ fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Res
     let low = members.iter().find(|(position, state)| is_queued(lane, *position, state));
     if let Some((position, state)) = low.filter(|_| !closed) {
         let overtakes = lane.offered > *position;
-        ensure(!overtakes, || format!("lane offers {} ahead of {position}", lane.offered))?;
+        ensure(!overtakes, || format!("ordering group offers {} ahead of {position}", lane.offered))?;
         ensure(lane.offered != 0 || *state != State::Waiting, || {
-            format!("{position} is waiting, but the lane offers nothing")
+            format!("{position} is waiting, but the ordering group offers nothing")
         })?;
     }
     Ok(())

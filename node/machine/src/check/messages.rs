@@ -25,9 +25,9 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
     for (_, pairs) in scan(store, &key::all_garbage_ids(id))? {
         for pair in pairs.chunks(PAIR_BYTES) {
             let message =
-                u128::from_be_bytes(pair[8..].try_into().map_err(|_| "message id row has no position")?);
+                u128::from_be_bytes(pair[8..].try_into().map_err(|_| "message id record has no position")?);
             let position =
-                u64::from_be_bytes(pair[..8].try_into().map_err(|_| "message id row has no position")?);
+                u64::from_be_bytes(pair[..8].try_into().map_err(|_| "message id record has no position")?);
             let known = last.entry(key::message_id(id, message).to_vec()).or_insert(position);
             *known = position.max(*known);
         }
@@ -49,11 +49,14 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     // Deleted chunks leave theirs to messages that are still to be forwarded.
     let left = scan(store, &key::garbage_bodies(id))?.len();
     ensure(bodies == rows.len() + left, || {
-        format!("{id:?} has {} chunks and {left} bodies of deleted chunks, but {bodies} bodies", rows.len())
+        format!(
+            "{id:?} has {} message blocks and {left} bodies of deleted message blocks, but {bodies} bodies",
+            rows.len()
+        )
     })?;
     for (key, value) in rows {
         let chunk = Chunk::decode(&key, value).map_err(failed)?;
-        ensure(chunk.first >= end, || format!("{id:?}: the chunk at {} overlaps", chunk.first))?;
+        ensure(chunk.first >= end, || format!("{id:?}: the message block at {} overlaps", chunk.first))?;
         end = chunk.end();
         let body = chunk::body(store, id, &chunk).map_err(failed)?;
         ensure(XxHash3_128::oneshot(&body) == chunk.content_hash(), || {
@@ -75,15 +78,15 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
             let run = runs::before(store, sub, end).map_err(failed)?;
             needed |= view.subs[&sub].cursor < end || run.is_some_and(|run| run.end() > chunk.first);
         }
-        ensure(needed, || format!("{id:?}: orphaned chunk at {}", chunk.first))?;
+        ensure(needed, || format!("{id:?}: orphaned message block at {}", chunk.first))?;
         let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
         ensure(kept || queue.settings.retain.until_done || swept, || {
-            format!("{id:?}: the chunk at {} is outside the retention limits", chunk.first)
+            format!("{id:?}: the message block at {} is outside the retention limits", chunk.first)
         })?;
     }
     ids(store, id)?;
     retain::check(store, view, id, queue)?;
-    ensure(end <= queue.next_position, || format!("{id:?} has a chunk beyond its end"))
+    ensure(end <= queue.next_position, || format!("{id:?} has a message block beyond its end"))
 }
 
 /// Whether the bounds of what the queue retains keep a chunk.

@@ -52,7 +52,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     let digest = crate::read::digest(store).map_err(failed)?;
     let recount = crate::digest::recount(store).map_err(failed)?;
     ensure(digest == recount, || {
-        format!("stored digest is {digest:02x?}, but the rows sum to {recount:02x?}")
+        format!("stored digest is {digest:02x?}, but the records sum to {recount:02x?}")
     })
 }
 
@@ -65,13 +65,13 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
                 found.insert(key.to_vec());
             } else {
                 ensure(is_left_over(store, view, table, &key)?, || {
-                    format!("{table:?} has unexpected row {key:02x?}")
+                    format!("{table:?} has unexpected record {key:02x?}")
                 })?;
             }
         }
     }
     match view.expected.difference(&found).next() {
-        Some(missing) => Err(format!("the index row {missing:02x?} is missing")),
+        Some(missing) => Err(format!("the index record {missing:02x?} is missing")),
         None => Ok(()),
     }
 }

@@ -50,19 +50,19 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
     let mut known = BTreeSet::from([NAMESPACE_DEFAULT]);
     for (key, value) in &named {
-        let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "namespace row has no id")?;
+        let id = value[..].try_into().map(u32::from_be_bytes).map_err(|_| "namespace record has no id")?;
         ensure(known.insert(id) && id <= ids.last_namespace, || {
             format!("namespace id {id} is duplicated or unallocated")
         })?;
         let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
-        ensure(!is_former, || format!("the name of live namespace {id} has a tombstone"))?;
+        ensure(!is_former, || format!("the name of live namespace {id} has a deletion marker"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let id = Fields::of(&key).u32().map_err(failed)?;
         let row: Namespace = row::decode(&key, value).map_err(failed)?;
         let is_gone = (row.revision, row.quotas, row.queues, row.kv_keys) == (0, None, 0, 0);
         ensure(known.contains(&id) || is_gone, || {
-            format!("namespace {id} has no name, but has row {row:?}")
+            format!("namespace {id} has no name, but has record {row:?}")
         })?;
     }
     Ok(())

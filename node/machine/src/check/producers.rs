@@ -29,7 +29,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         receipts(store, id, &row)?;
     }
     for (key, _) in scan(store, &key::all(Table::ProducerRun))? {
-        let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "row key is too short")?);
+        let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "record key is too short")?);
         let known = store.get(&key::producer(id)).map_err(failed)?.is_some()
             || store.get(&key::garbage_producer(id)).map_err(failed)?.is_some();
         ensure(known, || format!("orphaned receipts of producer {id}"))?;
@@ -60,7 +60,7 @@ fn receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
             None => first <= row.acked_seq + 1 && first + run.count > row.acked_seq + 1,
             Some(next) => first == next,
         };
-        ensure(fits, || format!("producer {id}: receipts at {first} do not continue {next:?}"))?;
+        ensure(fits, || format!("producer {id}: publish receipts resume at {first}, expected {next:?}"))?;
         next = Some(first + run.count);
     }
     let end = next.unwrap_or(row.acked_seq + 1);

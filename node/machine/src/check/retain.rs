@@ -34,8 +34,8 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
     ensure(ends.is_sorted(), || format!("{id:?}: positions are past its end: {ends:?}"))?;
     let mut last_bytes = 0;
     for chunk in chunks {
-        let what = |problem: &str| format!("{id:?}: the chunk at {} {problem}", chunk.first);
-        ensure(chunk.bytes_before() >= last_bytes, || what("overlaps the previous chunk"))?;
+        let what = |problem: &str| format!("{id:?}: the message block at {} {problem}", chunk.first);
+        ensure(chunk.bytes_before() >= last_bytes, || what("overlaps the previous message block"))?;
         last_bytes = chunk.bytes_before() + chunk.bytes(chunk.first, chunk.end());
         ensure(last_bytes <= queue.bytes_published, || what("ends beyond the published bytes"))?;
         let passed = chunk.first < queue.kept_from;
@@ -57,7 +57,7 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
     let mut last: BTreeMap<u128, (u64, u64)> = BTreeMap::new();
     for chunk in chunks {
         ensure(chunk.has_key_hashes() == bounds.latest_per_key, || {
-            format!("{id:?}: the chunk at {} does not match the queue's retention mode", chunk.first)
+            format!("{id:?}: the message block at {} does not match the queue's retention mode", chunk.first)
         })?;
         for position in chunk.first..chunk.end() {
             if let Some(hash) = chunk.key_hash(position) {
@@ -73,8 +73,10 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
         format!("{id:?} indexes the latest message of {} keys, expected {}", rows.len(), last.len())
     })?;
     for (key, value) in rows {
-        let hash = u128::from_be_bytes(key[13..].try_into().map_err(|_| "hash is not 16 bytes")?);
-        let position = u64::from_be_bytes(value[..].try_into().map_err(|_| "position is not 8 bytes")?);
+        let hash =
+            u128::from_be_bytes(key[13..].try_into().map_err(|_| "a stored key hash is not 16 bytes")?);
+        let position =
+            u64::from_be_bytes(value[..].try_into().map_err(|_| "a stored message position is not 8 bytes")?);
         let found = last.get(&hash).filter(|(last, _)| *last == position);
         let (_, first) = found.ok_or_else(|| format!("{id:?}: {position} is not the latest of its key"))?;
         *counts.entry(*first).or_default() += 1;
@@ -85,6 +87,6 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
         known.insert(key::last_u64(&key).map_err(failed)?, count.unwrap_or(0));
     }
     ensure(known == counts, || {
-        format!("{id:?}: latest-message counts per chunk are {counts:?}, not {known:?}")
+        format!("{id:?}: latest-message counts per message block are {counts:?}, not {known:?}")
     })
 }

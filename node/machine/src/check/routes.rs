@@ -22,7 +22,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     }
     let mut found: BTreeMap<QueueId, Vec<String>> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Route))? {
-        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "row key is too short")?);
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "record key is too short")?);
         let id = QueueId { namespace, queue: key::last_u64(&key).map_err(failed)? };
         let Routed { name, patterns } = row::decode(&key, value).map_err(failed)?;
         let name_key = key::queue_name(namespace, Name::stored(&name).map_err(failed)?);

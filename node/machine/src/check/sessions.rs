@@ -15,7 +15,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     for table in [Table::ConsumerName, Table::SubConsumer] {
         let rows = scan(store, &key::all(table))?.len();
         ensure(rows == consumers.len(), || {
-            format!("{rows} rows of {table:?}, {} consumers", consumers.len())
+            format!("{rows} records of {table:?}, {} consumers", consumers.len())
         })?;
     }
     let (mut waiting, mut attached) = (0, BTreeMap::new());
@@ -56,7 +56,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         }
     }
     let rows = scan(store, &key::all(Table::Waiting))?.len();
-    ensure(rows == waiting, || format!("{rows} Waiting rows for {waiting} waiting consumers"))?;
+    ensure(rows == waiting, || format!("{rows} Waiting records for {waiting} waiting consumers"))?;
     for (id, sub) in &view.subs {
         let listed = attached.get(id).copied().unwrap_or(0);
         let waits = scan(store, &key::of_sub(Table::Waiting, *id))?.len();

@@ -1,4 +1,4 @@
-//! Invariant checks for a subscription's runs, counters and delivery order.
+//! Invariant checks for a subscription's message ranges, counters and delivery order.
 
 use super::lanes;
 use super::view::{View, ensure, failed, scan};
@@ -26,7 +26,9 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         sum(|state| matches!(state, State::Waiting)),
     ];
     let kept = [sub.leased, sub.returned, sub.retrying, sub.delayed, sub.parked, sub.queued];
-    ensure(counted == kept, || format!("{id:?}: counters are {kept:?}, but its runs total {counted:?}"))?;
+    ensure(counted == kept, || {
+        format!("{id:?}: counters are {kept:?}, but its message ranges total {counted:?}")
+    })?;
     let is_suspect = |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total();
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
@@ -55,7 +57,7 @@ fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
         let (left, right) = (&pair[0], &pair[1]);
         ensure(left.end() <= right.first, || format!("{id:?}: {left:?} overlaps {right:?}"))?;
         let joinable = left.end() == right.first && left.is_like(right);
-        ensure(!joinable, || format!("{id:?}: {left:?} and {right:?} should be one run"))?;
+        ensure(!joinable, || format!("{id:?}: {left:?} and {right:?} should be one message range"))?;
     }
     for run in runs {
         ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || format!("{id:?}: {run:?} is invalid"))?;
@@ -71,7 +73,8 @@ fn left_bytes(store: &impl Read, id: SubId, runs: &[Run], cursor: u64, tail: u64
         let mut at = from;
         while at < to {
             let chunk = chunk::at(store, id.queue, at).map_err(failed)?;
-            let chunk = chunk.ok_or_else(|| format!("{id:?}: position {at} is not done and has no chunk"))?;
+            let chunk =
+                chunk.ok_or_else(|| format!("{id:?}: position {at} is not done and has no message block"))?;
             let stop = chunk.end().min(to);
             bytes += chunk.bytes(at, stop);
             at = stop;

@@ -10,7 +10,7 @@ use crate::tables::{Table, key};
 
 pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
-        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "row key is too short")?);
+        let namespace = u32::from_be_bytes(key[1..5].try_into().map_err(|_| "record key is too short")?);
         let counters: Namespace = row::decode(&key, value).map_err(failed)?;
         if store.get(&key::garbage_namespace(namespace)).map_err(failed)?.is_some() {
             continue; // it was deleted, and they are swept
@@ -19,7 +19,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let tombstones = scan(store, &key::tombstones(namespace))?;
         let counts = [counters.tombstones, orders.len() as u64, tombstones.len() as u64];
         ensure(counts == [counters.tombstones; 3] && counters.tombstones <= TOMBSTONES_MAX, || {
-            format!("tombstone counters are wrong: {counts:?}")
+            format!("deletion marker counters are wrong: {counts:?}")
         })?;
         for (order, name) in orders {
             let name = std::str::from_utf8(&name).map_err(|error| error.to_string())?;
@@ -28,9 +28,9 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             let former: Option<Tombstone> =
                 row::get(store, &key::tombstone(namespace, name)).map_err(failed)?;
             let is_known = former.is_some_and(|row| row.number == number && number <= counters.last_former);
-            ensure(is_known, || format!("tombstone {} does not have number {number}", name.as_str()))?;
+            ensure(is_known, || format!("deletion marker {} does not have number {number}", name.as_str()))?;
             let is_taken = store.get(&key::queue_name(namespace, name)).map_err(failed)?.is_some();
-            ensure(!is_taken, || format!("live queue {} has a tombstone", name.as_str()))?;
+            ensure(!is_taken, || format!("live queue {} has a deletion marker", name.as_str()))?;
         }
     }
     for (id, queue) in &view.queues {

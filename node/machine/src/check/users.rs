@@ -28,5 +28,5 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
         let row: Caller = row::decode(&key, value).map_err(failed)?;
         found.insert(key::last_u64(&key).map_err(failed)?, row);
     }
-    ensure(callers == found, || format!("user revision rows are {found:?}, expected {callers:?}"))
+    ensure(callers == found, || format!("user revision records are {found:?}, expected {callers:?}"))
 }

@@ -41,9 +41,11 @@ impl View {
             .flat_map(|(id, queue)| queue.subs.iter().map(|sub| SubId { queue: *id, sub: *sub }));
         ensure(listed.eq(view.subs.keys().copied()), || "queues and subscriptions disagree".into())?;
         let seats = view.queues.values().flat_map(|queue| queue.seats.iter().copied());
-        ensure(seats.eq(view.subs.values().map(|sub| sub.seat)), || "queues and seats disagree".into())?;
+        ensure(seats.eq(view.subs.values().map(|sub| sub.seat)), || {
+            "queues and consumer lists disagree".into()
+        })?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
-            let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "queue name row has no id")?);
+            let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "queue name record has no id")?);
             let id = QueueId { namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]), queue };
             ensure(view.queues.contains_key(&id), || format!("the name of {id:?} has no queue"))?;
         }

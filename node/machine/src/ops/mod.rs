@@ -1,4 +1,4 @@
-//! The handlers of operations, one file each. A handler gets a validated operation, and checks everything
+//! Operation handlers, one file each. A handler gets a validated operation, and checks everything
 //! else before it writes, so that a refused command changes nothing.
 
 mod append;

@@ -53,7 +53,7 @@ pub(crate) fn ttl_ms(given: u64) -> Result<u64, Refusal> {
 }
 
 fn missing(id: u64) -> StoreError {
-    StoreError(format!("producer {id} has a name but no row"))
+    StoreError(format!("producer {id} has a name but no record"))
 }
 
 /// Adds a session that was never opened.

@@ -74,7 +74,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     let (namespace, name) = key::of_deadline_kv(row)?;
     let key = key::kv(namespace, KvKey::stored(&name)?);
     let old: Value = row::get(&tx.rows, &key)?
-        .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no row")))?;
+        .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no record")))?;
     let counts = tx.namespace(namespace)?;
     counts.kv_keys = counts.kv_keys.saturating_sub(1);
     counts.kv_bytes = counts.kv_bytes.saturating_sub((name.len() + old.value.len()) as u64);

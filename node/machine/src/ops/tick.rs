@@ -118,7 +118,8 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
         return Ok(None);
     }
     let run = runs::get(&tx.rows, sub, first)?;
-    let run = run.ok_or_else(|| StoreError(format!("a deadline of {sub:?} has no run at {first}")))?;
+    let run =
+        run.ok_or_else(|| StoreError(format!("a deadline of {sub:?} has no message range at {first}")))?;
     tx.touch(sub);
     Ok(Some((sub, run)))
 }

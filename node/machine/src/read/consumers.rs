@@ -70,7 +70,8 @@ pub fn consumers_of(
         from = Key::read(&key)?.next();
         let consumer = key::last_u64(&key)?;
         let row: Option<Consumer> = row::get(store, &key::consumer(consumer))?;
-        let row = row.ok_or_else(|| StoreError(format!("missing row for attached consumer {consumer}")))?;
+        let row =
+            row.ok_or_else(|| StoreError(format!("missing record for attached consumer {consumer}")))?;
         found.push(info(consumer, id, row));
     }
     Ok(found)

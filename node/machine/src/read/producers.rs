@@ -47,7 +47,8 @@ pub fn producers(
         let unreadable = || StoreError("cannot decode a producer name".into());
         let id = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
         let producer: Option<Producer> = row::get(store, &key::producer(id))?;
-        let producer = producer.ok_or_else(|| StoreError(format!("producer {id} has a name but no row")))?;
+        let producer =
+            producer.ok_or_else(|| StoreError(format!("producer {id} has a name but no record")))?;
         let Producer { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms, .. } = producer;
         found.push(ProducerInfo { name, epoch, last_seq, acked_seq, used_at_ms, ttl_ms });
         from = Key::read(&row)?.next();

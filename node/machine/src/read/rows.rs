@@ -23,11 +23,11 @@ pub(super) fn find(
 }
 
 pub(super) fn queue_row(store: &impl Read, id: QueueId) -> Result<Queue, StoreError> {
-    row::get(store, &key::queue(id))?.ok_or_else(|| StoreError(format!("{id:?} has no row")))
+    row::get(store, &key::queue(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
 pub(super) fn sub_row(store: &impl Read, id: SubId) -> Result<Sub, StoreError> {
-    row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no row")))
+    row::get(store, &key::sub(id))?.ok_or_else(|| StoreError(format!("{id:?} has no record")))
 }
 
 /// The subscription of a consumer, as it is numbered now; none if it was deleted, and the consumer is about

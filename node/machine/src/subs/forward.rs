@@ -67,7 +67,7 @@ pub(crate) fn note<S: Store>(
         return Ok(());
     }
     let row: Forwarding = row::get(&tx.rows, &key::forward(sub))?
-        .ok_or_else(|| StoreError(format!("missing forward rules row for {sub:?}")))?;
+        .ok_or_else(|| StoreError(format!("missing forward rules record for {sub:?}")))?;
     let to = row.rules.to(on);
     let mut at = run.first;
     while !to.is_empty() && at < run.end() {

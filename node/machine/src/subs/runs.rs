@@ -132,7 +132,7 @@ impl Run {
     pub(crate) fn decode(key: &[u8], value: Bytes) -> Result<Run, StoreError> {
         let row: row::Run = row::decode(key, value)?;
         if row.count == 0 {
-            return Err(StoreError("a run has no messages".into()));
+            return Err(StoreError("a message range has no messages".into()));
         }
         let state = match row.state {
             1 => State::Leased {
@@ -146,10 +146,10 @@ impl Run {
             5 => State::Parked,
             6 => State::Blocked,
             7 => State::Waiting,
-            other => return Err(StoreError(format!("a run has unknown state {other}"))),
+            other => return Err(StoreError(format!("a message range has unknown state {other}"))),
         };
         let priority = u8::try_from(row.priority)
-            .map_err(|_| StoreError(format!("a run has invalid priority {}", row.priority)))?;
+            .map_err(|_| StoreError(format!("a message range has invalid priority {}", row.priority)))?;
         let first = key::last_u64(key)?;
         let row::Run { count, attempt, kept, noted, deaths, .. } = row;
         Ok(Run { first, count, attempt, state, priority, kept, noted, deaths })
@@ -161,7 +161,9 @@ impl Run {
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
-        _ => Err(StoreError(format!("the run at {} is not held by consumer {consumer}", run.first))),
+        _ => {
+            Err(StoreError(format!("the message range at {} is not held by consumer {consumer}", run.first)))
+        }
     }
 }
 
@@ -214,7 +216,7 @@ fn ready_within(rows: &impl Read, sub: SubId, from: &Key, to: &Key) -> Result<Op
     let Some((key, _)) = rows.first(from, to)? else { return Ok(None) };
     let first = key::last_u64(&key)?;
     get(rows, sub, first)?.map_or_else(
-        || Err(StoreError(format!("missing row for the ready run at {first}"))),
+        || Err(StoreError(format!("missing record for the ready message range at {first}"))),
         |run| Ok(Some(run)),
     )
 }
@@ -240,7 +242,7 @@ pub(crate) fn held(
         };
         let first = key::last_u64(&key)?;
         let run = get(rows, sub, first)?;
-        let run = run.ok_or_else(|| StoreError(format!("missing row for the leased run at {first}")))?;
+        let run = run.ok_or_else(|| StoreError(format!("missing record for the lease range at {first}")))?;
         next = run.end().max(first.saturating_add(1));
         if run.end() > from {
             runs.push(run);

@@ -128,7 +128,7 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, until: u64) -> Res
             return Ok(false);
         }
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
-            return Err(StoreError(format!("{id:?} has a nonzero trace counter but no trace row")));
+            return Err(StoreError(format!("{id:?} has a nonzero trace counter but no trace record")));
         };
         tx.rows.remove(&Key::read(&row)?, &value)?;
         let queue = tx.queue(id)?;

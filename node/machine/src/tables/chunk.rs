@@ -108,7 +108,9 @@ impl Chunk {
 
     pub(crate) fn decode(key: &[u8], row: Bytes) -> Result<Self, StoreError> {
         let first = key::last_u64(key)?;
-        let bad = || StoreError(format!("the chunk at {first} has an invalid length of {} bytes", row.len()));
+        let bad = || {
+            StoreError(format!("the message block at {first} has an invalid length of {} bytes", row.len()))
+        };
         let flags = *row.first().ok_or_else(bad)?;
         let head = HEAD_BYTES + if flags & SAME_EXPIRY == 0 { 0 } else { TIME_BYTES };
         let each = END_BYTES + width_of(flags);
@@ -277,7 +279,7 @@ impl Chunk {
     }
 
     fn too_short(&self) -> StoreError {
-        StoreError(format!("the body of the chunk at {} is too short", self.first))
+        StoreError(format!("the body of the message block at {} is too short", self.first))
     }
 }
 
@@ -302,7 +304,7 @@ pub(crate) fn at(rows: &impl Read, id: QueueId, position: u64) -> Result<Option<
 /// The chunk of a message that some subscription is not done with.
 pub(crate) fn holding(rows: &impl Read, queue: QueueId, position: u64) -> Result<Chunk, StoreError> {
     at(rows, queue, position)?
-        .ok_or_else(|| StoreError(format!("the chunk of position {position} is missing")))
+        .ok_or_else(|| StoreError(format!("the message block of position {position} is missing")))
 }
 
 /// Encoded size of the messages `from..to`, in bytes. However many chunks they are in, two are looked at.
@@ -380,7 +382,7 @@ pub(crate) fn at_time(
 /// The body row of a chunk.
 pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Bytes, StoreError> {
     let row = rows.get(&key::body(id, chunk.first))?;
-    row.ok_or_else(|| StoreError(format!("the chunk at {} has no body", chunk.first)))
+    row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))
 }
 
 #[cfg(test)]

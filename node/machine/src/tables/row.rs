@@ -449,7 +449,7 @@ pub(crate) struct ProducerRun {
 
 /// Decodes the value of a row.
 pub(crate) fn decode<T: Message + Default>(key: &[u8], value: Bytes) -> Result<T, StoreError> {
-    T::decode(value).map_err(|error| StoreError(format!("cannot decode the row at {key:02x?}: {error}")))
+    T::decode(value).map_err(|error| StoreError(format!("cannot decode the record at {key:02x?}: {error}")))
 }
 
 /// Reads and decodes a row.
@@ -461,7 +461,7 @@ pub(crate) fn get<T: Message + Default>(rows: &impl Read, key: &Key) -> Result<O
 pub(crate) fn get_u64(rows: &impl Read, key: &Key) -> Result<Option<u64>, StoreError> {
     let decode = |value: Bytes| {
         let bytes: [u8; 8] =
-            value[..].try_into().map_err(|_| StoreError("an id row is not 8 bytes".into()))?;
+            value[..].try_into().map_err(|_| StoreError("an id record is not 8 bytes".into()))?;
         Ok(u64::from_be_bytes(bytes))
     };
     rows.get(key)?.map(decode).transpose()
@@ -471,7 +471,7 @@ pub(crate) fn get_u64(rows: &impl Read, key: &Key) -> Result<Option<u64>, StoreE
 pub(crate) fn get_u32(rows: &impl Read, key: &Key) -> Result<Option<u32>, StoreError> {
     let decode = |value: Bytes| {
         let bytes: [u8; 4] =
-            value[..].try_into().map_err(|_| StoreError("an id row is not 4 bytes".into()))?;
+            value[..].try_into().map_err(|_| StoreError("an id record is not 4 bytes".into()))?;
         Ok(u32::from_be_bytes(bytes))
     };
     rows.get(key)?.map(decode).transpose()

@@ -78,7 +78,7 @@ impl Reader {
         };
         if head.digest != self.recount.digest() {
             return Err(Error::bad_backup(
-                "its rows do not match their digest: the source node's state is corrupt",
+                "its records do not match their digest: the source node's state is corrupt",
             ));
         }
         Ok(Summary { head, rows: self.rows, bytes })

@@ -52,7 +52,7 @@ pub(crate) fn rows(
     if XxHash3_64::oneshot(body).to_le_bytes() != *sum {
         return Err(bad("checksum mismatch"));
     }
-    let cut = || bad("a row extends past the end of the chunk");
+    let cut = || bad("a record extends past the end of the chunk");
     let (count, mut rest) = body.split_first_chunk::<4>().ok_or_else(cut)?;
     let count = u32::from_le_bytes(*count);
     for _ in 0..count {

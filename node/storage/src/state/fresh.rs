@@ -105,7 +105,7 @@ impl Fresh {
     /// is a bug.
     pub fn complete(&self, shard: ShardId, last: &Last, early: bool) -> Result<(), Failure> {
         if self.rows != last.rows && !early {
-            let what = format!("wrote {} rows, expected {}", self.rows, last.rows);
+            let what = format!("wrote {} records, expected {}", self.rows, last.rows);
             return Err(Failure::Fatal(Error::BadChunk { shard, what }));
         }
         self.map.write(None, &mut |map, txn| Ok(applied::save(map, txn, &last.applied)?), || ())?;

@@ -143,7 +143,7 @@ pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Resu
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());
     }
-    let what = format!("the reference from row {} to log record {index} is missing", key.escape_ascii());
+    let what = format!("the reference from record {} to log record {index} is missing", key.escape_ascii());
     Err(Error::corrupt(map.path().display().to_string(), what).into())
 }
 

@@ -103,7 +103,7 @@ impl Installer {
         // The future of a chunk may have been dropped before it saw its error.
         self.written().await?;
         if rows != self.rows {
-            let what = format!("received {} rows, expected {rows}", self.rows);
+            let what = format!("received {} records, expected {rows}", self.rows);
             return Err(Error::BadChunk { shard: self.state.core.shard, what });
         }
         let number = self.number;

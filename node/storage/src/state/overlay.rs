@@ -1,4 +1,4 @@
-//! The in-memory overlay of rows and tombstones.
+//! Recent writes and deletes of the state, held in memory until they are flushed to disk.
 
 use std::collections::BTreeMap;
 

@@ -49,7 +49,7 @@ fn header(key: &[u8], kind: u8, value: &[u8]) -> [u8; HEADER_BYTES] {
 /// What the stored `row` says, checked.
 pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'a>, Error> {
     let bad = |what: &str| {
-        let place = format!("the row {} of the state of shard {shard}", key.escape_ascii());
+        let place = format!("the record {} of the state of shard {shard}", key.escape_ascii());
         Error::corrupt(place, what)
     };
     let (found, value) = row.split_first_chunk::<HEADER_BYTES>().ok_or_else(|| bad("it is too short"))?;
@@ -60,7 +60,7 @@ pub(crate) fn read<'a>(shard: u32, key: &[u8], row: &'a [u8]) -> Result<Stored<'
     match kind {
         INLINE => Ok(Stored::Inline(value)),
         IN_LOG => Place::decode(value).map(Stored::InLog).ok_or_else(|| bad("invalid log offset")),
-        _ => Err(bad("unknown row kind")),
+        _ => Err(bad("unknown record kind")),
     }
 }
 

@@ -84,7 +84,7 @@ fn damage(dir: &Path, bytes: &[u8]) {
 
 #[test]
 fn a_scrub_finds_damage_that_nobody_has_read() {
-    for (part, named) in [("log", "30"), ("state-0", "the row ")] {
+    for (part, named) in [("log", "30"), ("state-0", "the record ")] {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());
