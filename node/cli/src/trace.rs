@@ -63,6 +63,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 fn plain_forward(reason: &str) -> String {
     reason
         .replace("it has no room", "the target queue is full or a limit was reached")
+        .replace("too many wait to be forwarded", "too many messages are waiting to be forwarded")
         .replace("it came from there", "forwarding would loop or pass through too many queues")
         .replace("it does not take such messages", "the target queue rejected the message as invalid")
 }

@@ -72,7 +72,7 @@ fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Res
     let foreign = members
         .iter()
         .find(|(_, state)| matches!(state, State::Leased { consumer, .. } if *consumer != lane.holder));
-    ensure(foreign.is_none(), || format!("{foreign:?} is not held by {}", lane.holder))?;
+    ensure(foreign.is_none(), || format!("{foreign:?} is not leased to consumer {}", lane.holder))?;
     ensure(leased.len() <= sub.settings.per_key_inflight as usize, || {
         format!("{leased:?} exceed per_key_inflight")
     })?;

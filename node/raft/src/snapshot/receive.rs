@@ -28,7 +28,7 @@ pub async fn receive(
     let vote = head.vote.map(vote_from_wire).ok_or_else(|| missing("vote"))?;
     let last = head.last.map(log_id_from_wire).ok_or_else(|| missing("log id"))?;
     if last.leader_id > vote.leader_id {
-        return Err(Status::failed_precondition("the snapshot is newer than the sender's vote"));
+        return Err(Status::failed_precondition("the snapshot is from a later Raft term than its sender"));
     }
     let last_membership =
         members_from_bytes(&head.membership).map_err(|e| Status::invalid_argument(e.to_string()))?;

@@ -74,7 +74,7 @@ impl<'a> StateWriter<'a> {
         let StateWriter { state, mut mine, gaps, disk, levels, .. } = self;
         state.core.check()?;
         if levels.applied.last.is_some_and(|last| applied.index <= last.index) {
-            let what = format!("{applied:?} was applied after {:?}", levels.applied.last);
+            let what = format!("entry {applied:?} was applied out of order, after {:?}", levels.applied.last);
             return Err(Error::misuse(state.core.shard, what));
         }
         let hides_nothing =
