@@ -1,5 +1,5 @@
-//! Applies an entry: its commands in order, then the forward rules that they triggered, then one round of
-//! lease assignment for each subscription that they touched.
+//! Applies one Raft log entry to the queue state. It runs the entry's commands in order, then forwards dead
+//! letters, then hands deliverable messages to consumers.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
