@@ -13,7 +13,7 @@
 //! of consecutive messages is one run. No path from publish to acknowledgement does per-message work, unless
 //! the message has a key, a time or a priority.
 //!
-//! Layout: [`tables`] is the schema; [`validate()`] validates commands; `ops/` has one file per operation;
+//! Layout: [`tables`] is the schema; `validate/` validates commands; `ops/` has one file per operation;
 //! `subs/` implements the message lifecycle within a subscription; [`read`] has the queries; [`check`]
 //! verifies every invariant.
 

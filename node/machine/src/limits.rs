@@ -17,7 +17,7 @@ pub const ENTRY_ROWS: u64 = 8192;
 /// to wait for one.
 pub const TICK_ROWS: u64 = 2048;
 
-/// Weight of an entry's commands, as [`crate::weight::weight()`] says it, above which it takes no more; a
+/// Weight of an entry's commands, as [`crate::command::Op::weight`] gives, above which it takes no more; a
 /// single command may weigh more.
 pub const ENTRY_WEIGHT: u64 = 24_576;
 

@@ -50,7 +50,7 @@ impl Watch {
         Ok(Watch { looks, actor: runner.run("quorate-watch", Box::pin(actor)) })
     }
 
-    /// Brings [`ShardLog::free_space`] and [`State::free_space`] up to date. It takes as long as the disk
+    /// Brings [`ShardLog::room`] and [`State::room`] up to date. It takes as long as the disk
     /// takes to answer.
     ///
     /// # Errors
