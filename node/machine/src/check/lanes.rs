@@ -26,11 +26,12 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
         let lane_id = key::last_u64(&key).map_err(failed)?;
         let lane: Lane = row::decode(&key, value).map_err(failed)?;
         let members = members.remove(&lane_id).unwrap_or_default();
-        check_lane(id, sub, &lane, &members).map_err(|what| format!("{id:?}, lane {lane_id:x}: {what}"))?;
+        check_lane(id, sub, &lane, &members)
+            .map_err(|what| format!("{id:?}, ordering group {lane_id:x}: {what}"))?;
         for (position, _) in members.iter().filter(|(position, state)| is_queued(&lane, *position, state)) {
             let row = store.get(&key::queued(id, lane_id, *position)).map_err(failed)?;
             ensure(row.is_some(), || {
-                format!("{id:?}: {position} is not queued in ordering group {lane_id:x}")
+                format!("{id:?}: message {position} is missing from the index of ordering group {lane_id:x}")
             })?;
         }
         queued += lane.queued;
@@ -45,10 +46,15 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
     }
     ensure(members.is_empty(), || format!("{id:?}: missing ordering group for {members:?}"))?;
     ensure(parked == sub.queued_parked, || {
-        format!("{id:?}: parked counter is {}, expected {parked}", sub.queued_parked)
+        format!(
+            "{id:?}: the counter of messages behind parked keys is {}, expected {parked}",
+            sub.queued_parked
+        )
     })?;
     let rows = scan(store, &key::of_sub(Table::Queued, id))?.len() as u64;
-    ensure(rows == queued, || format!("{id:?}: {rows} records for {queued} queued messages"))?;
+    ensure(rows == queued, || {
+        format!("{id:?}: the key order index has {rows} entries for {queued} queued messages")
+    })?;
     next.sort();
     let rows: Vec<Vec<u8>> =
         scan(store, &key::of_sub(Table::Next, id))?.into_iter().map(|(key, _)| key.to_vec()).collect();
@@ -67,22 +73,26 @@ fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Res
         .map(|(position, _)| *position)
         .collect();
     ensure(leased == lane.leased, || {
-        format!("{leased:?} are leased, but the ordering group lists {:?}", lane.leased)
+        format!("messages {leased:?} are leased, but the ordering group lists {:?}", lane.leased)
     })?;
     let foreign = members
         .iter()
         .find(|(_, state)| matches!(state, State::Leased { consumer, .. } if *consumer != lane.holder));
-    ensure(foreign.is_none(), || format!("{foreign:?} is not leased to consumer {}", lane.holder))?;
+    ensure(foreign.is_none(), || {
+        format!("message {foreign:?} is not leased to the group's consumer {}", lane.holder)
+    })?;
     ensure(leased.len() <= sub.settings.per_key_inflight as usize, || {
-        format!("{leased:?} exceed per_key_inflight")
+        format!("leased messages {leased:?} exceed the per_key_inflight limit")
     })?;
     let offered: Vec<u64> =
         members.iter().filter(|(_, state)| *state == State::Ready).map(|(position, _)| *position).collect();
     ensure(offered == [lane.offered] || lane.offered == 0 && offered.is_empty(), || {
-        format!("{offered:?} are ready, but the ordering group offers {}", lane.offered)
+        format!("messages {offered:?} are ready, but the group's next to deliver is {}", lane.offered)
     })?;
     let closed = lane.parked || !leased.is_empty();
-    ensure(!closed || lane.offered == 0, || format!("closed ordering group offers {}", lane.offered))?;
+    ensure(!closed || lane.offered == 0, || {
+        format!("message {} is ready although its group is parked or has a lease", lane.offered)
+    })?;
     let waiting = members.iter().filter(|(_, state)| *state == State::Waiting).count() as u64;
     ensure(waiting == lane.waiting, || {
         format!("{waiting} messages are waiting, but the counter is {}", lane.waiting)
@@ -90,9 +100,11 @@ fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Res
     let low = members.iter().find(|(position, state)| is_queued(lane, *position, state));
     if let Some((position, state)) = low.filter(|_| !closed) {
         let overtakes = lane.offered > *position;
-        ensure(!overtakes, || format!("ordering group offers {} ahead of {position}", lane.offered))?;
+        ensure(!overtakes, || {
+            format!("message {} would be delivered before earlier message {position}", lane.offered)
+        })?;
         ensure(lane.offered != 0 || *state != State::Waiting, || {
-            format!("{position} is waiting, but the ordering group offers nothing")
+            format!("message {position} is waiting although nothing in its group blocks it")
         })?;
     }
     Ok(())

@@ -36,7 +36,7 @@ fn ids(store: &impl Read, id: QueueId) -> Result<(), String> {
         let is_last = last.get(&key[..]).is_some_and(|position| value == row::of_u64(*position));
         ensure(is_last, || {
             let found = last.get(&key[..]);
-            format!("{id:?}: a message id points to {value:02x?}, but its last message is {found:?}")
+            format!("{id:?}: the message id index points to {value:02x?}, expected position {found:?}")
         })?;
     }
     Ok(())
@@ -56,14 +56,16 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     })?;
     for (key, value) in rows {
         let chunk = Chunk::decode(&key, value).map_err(failed)?;
-        ensure(chunk.first >= end, || format!("{id:?}: the message block at {} overlaps", chunk.first))?;
+        ensure(chunk.first >= end, || {
+            format!("{id:?}: the message block at {} overlaps the previous one", chunk.first)
+        })?;
         end = chunk.end();
         let body = chunk::body(store, id, &chunk).map_err(failed)?;
         ensure(XxHash3_128::oneshot(&body) == chunk.content_hash(), || {
-            format!("{id:?}: the body at {} differs from the published body", chunk.first)
+            format!("{id:?}: checksum mismatch in the message bodies at position {}", chunk.first)
         })?;
         ensure(chunk.offset(end) == body.len(), || {
-            format!("{id:?}: lengths at {} do not match the body", chunk.first)
+            format!("{id:?}: the message lengths at position {} do not match the stored bodies", chunk.first)
         })?;
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
         for (time_ms, first, _) in expiries(&chunk).into_iter().filter(|(time_ms, ..)| *time_ms > now_ms) {
@@ -86,7 +88,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     }
     ids(store, id)?;
     retain::check(store, view, id, queue)?;
-    ensure(end <= queue.next_position, || format!("{id:?} has a message block beyond its end"))
+    ensure(end <= queue.next_position, || format!("{id:?} has messages past its last position"))
 }
 
 /// Whether the bounds of what the queue retains keep a chunk.

@@ -34,7 +34,9 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     }
     for (key, _) in scan(store, &key::all_looking())? {
         let id = Fields::of(&key).sub().map_err(failed)?;
-        ensure(view.subs.contains_key(&id), || format!("{id:?} was deleted but is still scanning"))?;
+        ensure(view.subs.contains_key(&id), || {
+            format!("deleted subscription {id:?} is still marked as scanning its queue")
+        })?;
     }
     routes::check(store, &view)?;
     tombstone::check(store, &view)?;
@@ -52,7 +54,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     let digest = crate::read::digest(store).map_err(failed)?;
     let recount = crate::digest::recount(store).map_err(failed)?;
     ensure(digest == recount, || {
-        format!("stored digest is {digest:02x?}, but the records sum to {recount:02x?}")
+        format!("the stored state checksum is {digest:02x?}, but the records give {recount:02x?}")
     })
 }
 
@@ -65,7 +67,7 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
                 found.insert(key.to_vec());
             } else {
                 ensure(is_left_over(store, view, table, &key)?, || {
-                    format!("{table:?} has unexpected record {key:02x?}")
+                    format!("the {table:?} index has an unexpected record {key:02x?}")
                 })?;
             }
         }

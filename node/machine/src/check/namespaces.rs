@@ -45,7 +45,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     let all: Namespaces = row::get(store, &key::namespaces()).map_err(failed)?.unwrap_or_default();
     let counted = (named.len() as u64, tombstones.len() as u64);
     ensure((all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX, || {
-        format!("stored counters are {all:?}, expected {counted:?}")
+        format!("namespace counters are {all:?}, expected (existing, deleted) {counted:?}")
     })?;
     let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
     let mut known = BTreeSet::from([NAMESPACE_DEFAULT]);
@@ -55,7 +55,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
             format!("namespace id {id} is duplicated or unallocated")
         })?;
         let is_former = tombstones.iter().any(|(former, _)| former[1..] == key[1..]);
-        ensure(!is_former, || format!("the name of live namespace {id} has a deletion marker"))?;
+        ensure(!is_former, || format!("namespace {id} exists but is marked as deleted"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let id = Fields::of(&key).u32().map_err(failed)?;

@@ -12,7 +12,9 @@ use crate::tables::{Table, key};
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     let producers = scan(store, &key::all(Table::Producer))?;
     let names = scan(store, &key::all(Table::ProducerName))?.len();
-    ensure(names == producers.len(), || format!("{names} names, {} producers", producers.len()))?;
+    ensure(names == producers.len(), || {
+        format!("the name index has {names} entries for {} producers", producers.len())
+    })?;
     let mut counts: BTreeMap<u32, Namespace> = super::kv::check(store, view)?;
     namespaces::count(store, view, &mut counts)?;
     for (key, value) in &producers {
@@ -21,9 +23,9 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         counts.entry(row.namespace).or_default().producers += 1;
         let name = key::producer_name(row.namespace, ProducerName::stored(&row.name).map_err(failed)?);
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the name of producer {id} resolves to {named:?}"))?;
+        ensure(named == Some(id), || format!("the name index maps producer {id} to {named:?}"))?;
         ensure(row.idle_check_ms <= row.used_at_ms.saturating_add(row.ttl_ms), || {
-            format!("the idle deadline of producer {id} is too late")
+            format!("the idle timer of producer {id} is set later than its session expires")
         })?;
         view.expected.insert(key::deadline_producer(row.idle_check_ms, id).to_vec());
         receipts(store, id, &row)?;
@@ -32,7 +34,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         let id = u64::from_be_bytes(key[1..9].try_into().map_err(|_| "record key is too short")?);
         let known = store.get(&key::producer(id)).map_err(failed)?.is_some()
             || store.get(&key::garbage_producer(id)).map_err(failed)?.is_some();
-        ensure(known, || format!("orphaned receipts of producer {id}"))?;
+        ensure(known, || format!("publish receipts remain for missing producer {id}"))?;
     }
     for (namespace, counted) in counts {
         let row: Namespace = row::get(store, &key::namespace(namespace)).map_err(failed)?.unwrap_or_default();
@@ -60,11 +62,16 @@ fn receipts(store: &impl Read, id: u64, row: &Producer) -> Result<(), String> {
             None => first <= row.acked_seq + 1 && first + run.count > row.acked_seq + 1,
             Some(next) => first == next,
         };
-        ensure(fits, || format!("producer {id}: publish receipts resume at {first}, expected {next:?}"))?;
+        ensure(fits, || {
+            format!("producer {id}: publish receipts resume at sequence number {first}, expected {next:?}")
+        })?;
         next = Some(first + run.count);
     }
     let end = next.unwrap_or(row.acked_seq + 1);
     ensure(end == row.last_seq + 1, || {
-        format!("producer {id}: receipts end before {end}, not {}", row.last_seq)
+        format!(
+            "producer {id}: publish receipts end before sequence number {end}, but the last is {}",
+            row.last_seq
+        )
     })
 }

@@ -26,12 +26,14 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
 fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Result<(), String> {
     let swept = store.get(&key::garbage_retain(id)).map_err(failed)?.is_some();
     let bounds = queue.settings.retain;
-    ensure(bounds.until_done || bounds.has_bounds(), || format!("{id:?} retains nothing"))?;
+    ensure(bounds.until_done || bounds.has_bounds(), || format!("{id:?} has no retention policy"))?;
     ensure(bounds.has_front() || queue.kept_from == 0, || {
-        format!("{id:?}: kept_from is set without a limit")
+        format!("{id:?} has a retention start position but no retention limit")
     })?;
     let ends = [queue.kept_from, queue.passed_to, queue.next_position];
-    ensure(ends.is_sorted(), || format!("{id:?}: positions are past its end: {ends:?}"))?;
+    ensure(ends.is_sorted(), || {
+        format!("{id:?}: retention positions and the queue's end are out of order: {ends:?}")
+    })?;
     let mut last_bytes = 0;
     for chunk in chunks {
         let what = |problem: &str| format!("{id:?}: the message block at {} {problem}", chunk.first);
@@ -39,16 +41,18 @@ fn front(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Res
         last_bytes = chunk.bytes_before() + chunk.bytes(chunk.first, chunk.end());
         ensure(last_bytes <= queue.bytes_published, || what("ends beyond the published bytes"))?;
         let passed = chunk.first < queue.kept_from;
-        ensure(!passed || chunk.end() <= queue.kept_from, || what("straddles kept_from"))?;
+        ensure(!passed || chunk.end() <= queue.kept_from, || what("spans the retention start position"))?;
         ensure(passed || swept || !is_beyond(queue, chunk, 0), || what("is outside the retention limits"))?;
         // By time a passed one may have been beyond them, too: that is in the past.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
-        ensure(!passed || is_beyond(queue, chunk, now_ms), || what("left retention too early"))?;
+        ensure(!passed || is_beyond(queue, chunk, now_ms), || what("was expired by retention too early"))?;
         let is_looked_at = (1..=too_old_ms(queue, chunk)).contains(&queue.retain_due_ms);
-        ensure(passed || bounds.for_ms == 0 || is_looked_at, || what("has a late retention deadline"))?;
+        ensure(passed || bounds.for_ms == 0 || is_looked_at, || {
+            what("has a missing or late retention timer")
+        })?;
     }
     let has_age = bounds.for_ms != 0;
-    ensure(has_age || queue.retain_due_ms == 0, || format!("{id:?} has a needless retention deadline"))
+    ensure(has_age || queue.retain_due_ms == 0, || format!("{id:?} has a retention timer but no age limit"))
 }
 
 /// Each row of the index names the last stored message of its key, and each chunk counts its own.
@@ -78,7 +82,8 @@ fn latest(store: &impl Read, id: QueueId, queue: &Queue, chunks: &[Chunk]) -> Re
         let position =
             u64::from_be_bytes(value[..].try_into().map_err(|_| "a stored message position is not 8 bytes")?);
         let found = last.get(&hash).filter(|(last, _)| *last == position);
-        let (_, first) = found.ok_or_else(|| format!("{id:?}: {position} is not the latest of its key"))?;
+        let (_, first) = found
+            .ok_or_else(|| format!("{id:?}: message {position} is wrongly indexed as its key's latest"))?;
         *counts.entry(*first).or_default() += 1;
     }
     let mut known = BTreeMap::new();

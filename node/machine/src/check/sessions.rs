@@ -15,7 +15,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
     for table in [Table::ConsumerName, Table::SubConsumer] {
         let rows = scan(store, &key::all(table))?.len();
         ensure(rows == consumers.len(), || {
-            format!("{rows} records of {table:?}, {} consumers", consumers.len())
+            format!("the {table:?} index has {rows} entries for {} consumers", consumers.len())
         })?;
     }
     let (mut waiting, mut attached) = (0, BTreeMap::new());
@@ -30,12 +30,15 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let session = SessionName::stored(&row.session).map_err(failed)?;
         let name = key::consumer_name(row.namespace, session);
         let named = row::get_u64(store, &name).map_err(failed)?;
-        ensure(named == Some(id), || format!("the session of consumer {id} resolves to {named:?}"))?;
+        ensure(named == Some(id), || format!("the session index maps consumer {id} to {named:?}"))?;
         let is_attached = is_there(store, &key::sub_consumer(seat, id))?;
-        ensure(is_attached, || format!("consumer {id} is not listed at {seat:?}"))?;
+        ensure(is_attached, || format!("consumer {id} is missing from consumer list {seat:?}"))?;
         let waits = is_there(store, &key::waiting(sub, id))?;
         ensure(waits == (row.free() > 0), || {
-            format!("consumer {id} has {} free credit, but waiting is {waits}", row.free())
+            format!(
+                "consumer {id} has {} unused credit (prefetch), but its waiting flag is {waits}",
+                row.free()
+            )
         })?;
         waiting += usize::from(waits);
         if let Some(its) = view.seated(seat) {
@@ -51,18 +54,22 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             let bytes = runs.iter().map(|run| bytes_of(store, sub.queue, run.first, run.end()));
             let bytes = bytes.sum::<Result<u64, _>>().map_err(failed)?;
             ensure(bytes == row.outstanding_bytes, || {
-                format!("consumer {id}: byte counter is {}, expected {bytes}", row.outstanding_bytes)
+                format!("consumer {id}: leased byte counter is {}, expected {bytes}", row.outstanding_bytes)
             })?;
         }
     }
     let rows = scan(store, &key::all(Table::Waiting))?.len();
-    ensure(rows == waiting, || format!("{rows} Waiting records for {waiting} waiting consumers"))?;
+    ensure(rows == waiting, || {
+        format!("the waiting index has {rows} entries for {waiting} waiting consumers")
+    })?;
     for (id, sub) in &view.subs {
         let listed = attached.get(id).copied().unwrap_or(0);
         let waits = scan(store, &key::of_sub(Table::Waiting, *id))?.len();
         let kept = (sub.consumers as usize, sub.waiting as usize);
         ensure(kept == (listed, waits), || {
-            format!("{id:?}: counters are {kept:?}, expected ({listed}, {waits})")
+            format!(
+                "{id:?}: consumer counters (attached, waiting) are {kept:?}, expected ({listed}, {waits})"
+            )
         })?;
     }
     Ok(())

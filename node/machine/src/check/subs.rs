@@ -14,7 +14,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     for (key, value) in scan(store, &key::of_sub(Table::Run, id))? {
         runs.push(Run::decode(&key, value).map_err(failed)?);
     }
-    ensure(sub.cursor <= tail, || format!("{id:?}: the cursor is beyond the end"))?;
+    ensure(sub.cursor <= tail, || format!("{id:?}: the read position is past the end of the queue"))?;
     disjoint(id, &sub, &runs)?;
     let sum = |of: fn(&State) -> bool| runs.iter().filter(|run| of(&run.state)).map(|run| run.count).sum();
     let counted: [u64; 6] = [
@@ -27,23 +27,23 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     ];
     let kept = [sub.leased, sub.returned, sub.retrying, sub.delayed, sub.parked, sub.queued];
     ensure(counted == kept, || {
-        format!("{id:?}: counters are {kept:?}, but its message ranges total {counted:?}")
+        format!("{id:?}: message counters by state are {kept:?}, but a recount gives {counted:?}")
     })?;
     let is_suspect = |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total();
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
-        format!("{id:?}: suspect counter is {}, expected {suspects}", sub.suspects)
+        format!("{id:?}: the counter of suspected poison messages is {}, expected {suspects}", sub.suspects)
     })?;
     let seen_end = sub.seen_end(tail);
     let bytes = left_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
-    ensure(bytes == kept, || format!("{id:?}: byte counter is {kept}, expected {bytes}"))?;
+    ensure(bytes == kept, || format!("{id:?}: backlog byte counter is {kept}, expected {bytes}"))?;
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
-        ensure(looking, || format!("{id:?} has unscanned messages but is not scanning"))?;
+        ensure(looking, || format!("{id:?} has messages left to scan, but no scan is scheduled"))?;
     }
     for run in runs {
         let index = runs::index(id, &run, sub.is_total());
@@ -55,13 +55,19 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
 fn disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     for pair in runs.windows(2) {
         let (left, right) = (&pair[0], &pair[1]);
-        ensure(left.end() <= right.first, || format!("{id:?}: {left:?} overlaps {right:?}"))?;
+        ensure(left.end() <= right.first, || {
+            format!("{id:?}: message ranges {left:?} and {right:?} overlap")
+        })?;
         let joinable = left.end() == right.first && left.is_like(right);
         ensure(!joinable, || format!("{id:?}: {left:?} and {right:?} should be one message range"))?;
     }
     for run in runs {
-        ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || format!("{id:?}: {run:?} is invalid"))?;
-        ensure(run.end() <= sub.cursor, || format!("{id:?}: {run:?} is beyond the cursor"))?;
+        ensure(run.count > 0 && run.first > 0 && run.attempt > 0, || {
+            format!("{id:?}: message range {run:?} has a zero count, position or attempt")
+        })?;
+        ensure(run.end() <= sub.cursor, || {
+            format!("{id:?}: message range {run:?} is past the read position")
+        })?;
     }
     Ok(())
 }
@@ -73,8 +79,7 @@ fn left_bytes(store: &impl Read, id: SubId, runs: &[Run], cursor: u64, tail: u64
         let mut at = from;
         while at < to {
             let chunk = chunk::at(store, id.queue, at).map_err(failed)?;
-            let chunk =
-                chunk.ok_or_else(|| format!("{id:?}: position {at} is not done and has no message block"))?;
+            let chunk = chunk.ok_or_else(|| format!("{id:?}: unacknowledged message {at} is not stored"))?;
             let stop = chunk.end().min(to);
             bytes += chunk.bytes(at, stop);
             at = stop;
@@ -95,14 +100,16 @@ fn tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), S
             Some(holder) => holder.sub_id() == id,
             None => leaving()?.is_some(),
         };
-        ensure(here, || format!("{id:?}: {run:?} is held by a detached consumer"))?;
+        ensure(here, || format!("{id:?}: messages {run:?} are leased to a detached consumer"))?;
     }
     spans.sort_unstable();
     for pair in spans.windows(2) {
-        ensure(pair[0].1 <= pair[1].0, || format!("{id:?}: tokens of {pair:?} overlap"))?;
+        ensure(pair[0].1 <= pair[1].0, || format!("{id:?}: lease token ranges {pair:?} overlap"))?;
     }
     let last = spans.last().map_or(1, |span| span.1);
-    ensure(last <= sub.next_token, || format!("{id:?}: a token beyond {} is in use", sub.next_token))
+    ensure(last <= sub.next_token, || {
+        format!("{id:?}: a lease has a token that was never issued (the next is {})", sub.next_token)
+    })
 }
 
 /// What could be leased is leased, and in order `total` there is one holder (P3).
@@ -125,7 +132,7 @@ fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end
             let its: Option<Consumer> = row::get(store, &key::consumer(consumer)).map_err(failed)?;
             let idle = its.is_some_and(|row| row.sub_id() == id && row.outstanding == 0 && row.free() > 0);
             ensure(!idle || attached.len() > 16, || {
-                format!("{id:?}: suspect messages are ready while {consumer} is idle")
+                format!("{id:?}: suspected poison messages are ready while consumer {consumer} is idle")
             })?;
         }
         return Ok(());
@@ -134,7 +141,9 @@ fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end
     let active = key::last_u64(first).map_err(failed)?;
     let foreign =
         runs.iter().find(|run| matches!(run.state, State::Leased { consumer, .. } if consumer != active));
-    ensure(foreign.is_none(), || format!("{id:?}: {foreign:?} is not held by the active consumer {active}"))?;
+    ensure(foreign.is_none(), || {
+        format!("{id:?}: messages {foreign:?} are not leased to the single active consumer {active}")
+    })?;
     let row: Option<Consumer> = row::get(store, &key::consumer(active)).map_err(failed)?;
     let in_order =
         |run: &&Run| !matches!(run.state, State::Leased { .. } | State::Delayed { .. } | State::Parked);

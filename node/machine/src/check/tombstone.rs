@@ -19,7 +19,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let tombstones = scan(store, &key::tombstones(namespace))?;
         let counts = [counters.tombstones, orders.len() as u64, tombstones.len() as u64];
         ensure(counts == [counters.tombstones; 3] && counters.tombstones <= TOMBSTONES_MAX, || {
-            format!("deletion marker counters are wrong: {counts:?}")
+            format!("wrong number of deleted-queue markers (counter, index, records): {counts:?}")
         })?;
         for (order, name) in orders {
             let name = std::str::from_utf8(&name).map_err(|error| error.to_string())?;
@@ -28,14 +28,16 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             let former: Option<Tombstone> =
                 row::get(store, &key::tombstone(namespace, name)).map_err(failed)?;
             let is_known = former.is_some_and(|row| row.number == number && number <= counters.last_former);
-            ensure(is_known, || format!("deletion marker {} does not have number {number}", name.as_str()))?;
+            ensure(is_known, || {
+                format!("the marker of deleted queue {} does not match index entry {number}", name.as_str())
+            })?;
             let is_taken = store.get(&key::queue_name(namespace, name)).map_err(failed)?.is_some();
-            ensure(!is_taken, || format!("live queue {} has a deletion marker", name.as_str()))?;
+            ensure(!is_taken, || format!("queue {} exists but is marked as deleted", name.as_str()))?;
         }
     }
     for (id, queue) in &view.queues {
         ensure(queue.first_token > 0 && queue.next_position > 0, || {
-            format!("{id:?} starts at token or position 0")
+            format!("{id:?}: the first lease token or the next position is 0; both start at 1")
         })?;
     }
     Ok(())

@@ -39,20 +39,24 @@ impl View {
             .queues
             .iter()
             .flat_map(|(id, queue)| queue.subs.iter().map(|sub| SubId { queue: *id, sub: *sub }));
-        ensure(listed.eq(view.subs.keys().copied()), || "queues and subscriptions disagree".into())?;
+        ensure(listed.eq(view.subs.keys().copied()), || "queues list the wrong subscriptions".into())?;
         let seats = view.queues.values().flat_map(|queue| queue.seats.iter().copied());
         ensure(seats.eq(view.subs.values().map(|sub| sub.seat)), || {
-            "queues and consumer lists disagree".into()
+            "a queue and its subscriptions refer to different consumer lists".into()
         })?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
             let queue = u64::from_be_bytes(value[..].try_into().map_err(|_| "queue name record has no id")?);
             let id = QueueId { namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]), queue };
-            ensure(view.queues.contains_key(&id), || format!("the name of {id:?} has no queue"))?;
+            ensure(view.queues.contains_key(&id), || format!("the name index lists missing queue {id:?}"))?;
         }
         let names = scan(store, &key::all(Table::QueueName))?.len();
-        ensure(names == view.queues.len(), || format!("{names} names, {} queues", view.queues.len()))?;
+        ensure(names == view.queues.len(), || {
+            format!("the name index has {names} entries for {} queues", view.queues.len())
+        })?;
         let names = scan(store, &key::all(Table::SubName))?.len();
-        ensure(names == view.subs.len(), || format!("{names} names, {} subscriptions", view.subs.len()))?;
+        ensure(names == view.subs.len(), || {
+            format!("the name index has {names} entries for {} subscriptions", view.subs.len())
+        })?;
         Ok(view)
     }
 }
