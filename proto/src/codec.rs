@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn answers_are_not_counted() {
         assert_eq!(<v1::ReceiveResponse as Parts>::MAX, usize::MAX);
-        assert_eq!(<v1::ReceiveRequest as Parts>::MAX, REQUEST_PARTS_MAX);
+        assert_eq!(<v1::TransactRequest as Parts>::MAX, REQUEST_PARTS_MAX);
         assert_eq!(<crate::peer::v1::AppendRequest as Parts>::MAX, usize::MAX);
     }
 }

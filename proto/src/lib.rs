@@ -10,6 +10,15 @@ pub mod unary;
 /// The public API.
 pub mod v1 {
     include!("../generated/quorate.v1.rs");
+
+    macro_rules! renamed {
+        ($($old:ident = $new:ident),*) => {
+            $(#[deprecated = "the service `State` is now `Kv`"] pub type $old = $new;)*
+        };
+    }
+    renamed!(StateEntry = KvEntry, GetStateRequest = GetKvRequest, GetStateResponse = GetKvResponse);
+    renamed!(ListStateRequest = ListKvRequest, ListStateResponse = ListKvResponse);
+    renamed!(AwaitStateRequest = AwaitKvRequest, AwaitStateResponse = AwaitKvResponse);
 }
 
 /// Node to node.

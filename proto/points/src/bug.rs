@@ -68,6 +68,10 @@ bugs! {
     // Users.
     /// A command is carried out by what its user was permitted when it came in, not when it is applied.
     CallerNotHeld = "caller-not-held", "P13";
+    /// A forward rule or a route goes on working after its owner has lost the permission.
+    OwnerIgnored = "owner-ignored", "P13";
+    /// An open stream goes on after its user has changed.
+    StreamsOutliveAccess = "streams-outlive-access", "P13";
     /// What a user may do is not looked at when a command comes in.
     PermissionIgnored = "permission-ignored", "P13";
 

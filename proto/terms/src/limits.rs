@@ -46,6 +46,23 @@ pub const ROUTES_MAX: usize = 16;
 pub const ROUTE_QUEUES_MAX: u64 = 1024;
 /// What the names of the headers begin with that a forwarded copy has besides those of its message.
 pub const FORWARD_HEADER_PREFIX: &str = "forwarded-";
+/// Headers that a forward rule adds to a copy, or replaces in it.
+pub const FORWARD_HEADERS: [&str; 9] = [
+    "forwarded-on",
+    "forwarded-from",
+    "forwarded-subscription",
+    "forwarded-position",
+    "forwarded-attempt",
+    "forwarded-deaths",
+    "forwarded-reason",
+    "forwarded-id",
+    "forwarded-through",
+];
+/// Headers that a schedule adds: its name, and the time of the occurrence in Unix milliseconds.
+pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-due-ms"];
+/// One header of each of those names does not count against a message's limits, if its value has at most this
+/// many bytes. A message that the cluster has stored can therefore be published again.
+pub const OWN_HEADER_BYTES_MAX: usize = 2048;
 /// Most queues that a message is forwarded from, one after the other.
 pub const FORWARD_THROUGH_MAX: usize = 8;
 /// Most headers that a filter names.
@@ -73,6 +90,11 @@ pub const SETTLE_RANGES_MAX: usize = 512;
 /// Most messages that the ranges of one settle name together: each may be work of its own, and a settle is
 /// carried out whole.
 pub const SETTLE_MESSAGES_MAX: u64 = 512;
+/// Maximum ranges in a consumer's settle request. The leader splits it into commands within the two limits
+/// above.
+pub const SETTLE_REQUEST_RANGES_MAX: usize = 4096;
+/// Maximum messages in a consumer's settle request.
+pub const SETTLE_REQUEST_MESSAGES_MAX: u64 = 262_144;
 /// Most requirements of a transaction, most batches that it publishes, and most keys that it writes.
 pub const TRANSACTION_PARTS_MAX: usize = 256;
 /// Most messages that a transaction publishes.
@@ -151,6 +173,8 @@ pub const REQUEST_BYTES_MAX: usize = PUBLISH_BYTES_MAX + 1024 * 1024;
 pub const PRODUCER_WINDOW_MAX: u32 = 262_144;
 /// Most users.
 pub const USERS_MAX: u64 = 10_000;
+/// Maximum length of a user name, in bytes.
+pub const USER_NAME_BYTES_MAX: usize = 253;
 /// Administrative acts that are remembered.
 pub const ACTS_MAX: u64 = 100_000;
 /// Bytes of a queue's trace, which tells what became of its messages.

@@ -88,6 +88,15 @@ pub fn first_line(text: &str) -> Option<&str> {
     text.lines().find(|line| !line.trim().is_empty())
 }
 
+/// Masks the user name and password of a URL. Other text is unchanged.
+pub fn without_password(text: &str) -> String {
+    match text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
+        // An S3 key may contain `@`, and has no credentials before it.
+        Some((scheme, (_, rest))) if scheme != "s3" => format!("{scheme}://***@{rest}"),
+        _ => text.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

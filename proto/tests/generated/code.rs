@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use prost::Message;
-use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
+use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 
 const FILES: [&str; 11] = [
     "quorate/v1/message.proto",
@@ -62,7 +62,12 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
     for file in &descriptors.file {
         let is_public = file.package() != "quorate.peer.v1";
         for method in file.service.iter().flat_map(|service| &service.method) {
-            let of_requests = if is_public { "REQUEST_PARTS_MAX" } else { "usize::MAX" };
+            let of_requests = match method.input_type() {
+                // The largest settle has 4096 ranges of six fields.
+                ".quorate.v1.ReceiveRequest" => "2 * REQUEST_PARTS_MAX",
+                _ if is_public => "REQUEST_PARTS_MAX",
+                _ => "usize::MAX",
+            };
             most.entry(method.output_type().to_owned()).or_insert("usize::MAX");
             most.insert(method.input_type().to_owned(), of_requests);
         }
@@ -77,7 +82,7 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
 fn unary(descriptors: &FileDescriptorSet) -> String {
     let mut code = String::new();
     for file in &descriptors.file {
-        for service in &file.service {
+        for service in file.service.iter().filter(|service| !is_deprecated(service)) {
             for method in service.method.iter().filter(|m| !m.client_streaming() && !m.server_streaming()) {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 let (request, answer) = (in_rust(method.input_type()), in_rust(method.output_type()));
@@ -88,6 +93,10 @@ fn unary(descriptors: &FileDescriptorSet) -> String {
         }
     }
     code
+}
+
+fn is_deprecated(service: &ServiceDescriptorProto) -> bool {
+    service.options.as_ref().is_some_and(|options| options.deprecated())
 }
 
 fn in_rust(message: &str) -> String {

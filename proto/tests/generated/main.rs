@@ -1,8 +1,7 @@
 //! `descriptors.txt` and `generated/` are what the .proto files say. `QUORATE_GOLDEN=write` writes them.
 //!
-//! The code is kept, so that a program with the client builds no compiler of protobuf. The text shows each
-//! change of the wire. Until the first release anything may change. From then on a line may be added, and
-//! none taken away or changed: old clients and nodes of the former version read and write it.
+//! The code is kept, so that a program with the client builds no protobuf compiler. The text lists the wire
+//! as released: lines are added to it, and never removed, not even by `QUORATE_GOLDEN=write`.
 
 mod code;
 mod wire;
@@ -20,13 +19,12 @@ fn writes() -> bool {
 #[test]
 fn the_wire_is_what_is_written_down() {
     let wire = wire::text(&code::descriptors());
+    let kept = fs::read_to_string(TEXT).expect("the golden file is there");
+    let gone: Vec<&str> = kept.lines().filter(|line| !wire.lines().any(|other| other == *line)).collect();
+    assert!(gone.is_empty(), "released clients and nodes depend on these: {gone:#?}");
     if writes() {
         fs::write(TEXT, &wire).expect("the file can be written");
     }
-    let kept = fs::read_to_string(TEXT).expect("the golden file is there");
-    let gone: Vec<&str> = kept.lines().filter(|line| !wire.lines().any(|other| other == *line)).collect();
-    let new: Vec<&str> = wire.lines().filter(|line| !kept.lines().any(|other| other == *line)).collect();
-    assert!(gone.is_empty() && new.is_empty(), "gone: {gone:#?}\nnew: {new:#?}");
     assert!(kept.lines().count() > 300, "calls, fields and values are found");
 }
 

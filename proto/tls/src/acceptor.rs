@@ -15,16 +15,27 @@ use crate::ahead::Ahead;
 use crate::files::{self, Error, Identity};
 use crate::live::Live;
 use crate::members::FromMembers;
+use crate::names;
 use crate::{HTTP_2, VERSIONS, provider};
 
 /// Accepts encrypted connections.
 pub struct Acceptor {
-    config: Live<ServerConfig>,
+    config: Live<Loaded>,
     /// Whose users are known.
     cluster: String,
 }
 
+struct Loaded {
+    config: Arc<ServerConfig>,
+    expires: u64,
+}
+
 impl Acceptor {
+    /// When the certificate that is served expires, in Unix seconds.
+    pub fn expires(&self) -> u64 {
+        self.config.get().expires
+    }
+
     /// Accepts clients of `cluster` that speak `protocol`: all of them, or those with a certificate of
     /// `client_ca`.
     ///
@@ -64,7 +75,7 @@ impl Acceptor {
     /// # Errors
     /// The other side speaks no TLS, or is not to be let in.
     pub async fn accept<T: AsyncRead + AsyncWrite + Unpin>(&self, io: T) -> io::Result<Accepted<T>> {
-        let stream = TlsAcceptor::from(self.config.get()).accept(Ahead::new(io)).await?;
+        let stream = TlsAcceptor::from(Arc::clone(&self.config.get().config)).accept(Ahead::new(io)).await?;
         Ok(Accepted::new(stream, &self.cluster))
     }
 }
@@ -78,7 +89,7 @@ fn config(
     identity: &Identity,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     protocol: &[u8],
-) -> Result<ServerConfig, Error> {
+) -> Result<Loaded, Error> {
     let failed = |e: rustls::Error| Error::of(&identity.cert, e);
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS);
     let builder = builder.map_err(failed)?;
@@ -87,7 +98,8 @@ fn config(
         None => builder.with_no_client_auth(),
     };
     let (chain, key) = (files::certificates(&identity.cert)?, files::key(&identity.key)?);
+    let expires = names::expiry_of(&chain[0]).map_err(|problem| Error::of(&identity.cert, problem))?;
     let mut config = builder.with_single_cert(chain, key).map_err(failed)?;
     config.alpn_protocols = vec![protocol.to_vec()];
-    Ok(config)
+    Ok(Loaded { config: Arc::new(config), expires })
 }

@@ -16,7 +16,7 @@ use crate::ahead::Ahead;
 use crate::files::{self, Error, Identity};
 use crate::live::Live;
 use crate::members::ToMembers;
-use crate::{HTTP_1, HTTP_2, VERSIONS, provider};
+use crate::{HTTP_2, VERSIONS, provider};
 
 /// What is encrypted before the system has taken it, in bytes: as much goes out in a call. Who accepts has a
 /// quarter of that, since there may be many who do not read.
@@ -43,21 +43,6 @@ impl Connector {
             config(verifier.map_err(|e| Error::of(path, e))?, identity.as_ref())
         };
         Live::new("certificates", read.iter().map(PathBuf::as_path), make).map(Self)
-    }
-
-    /// Connects to servers of the web, which speak HTTP/1.1 and whose authority the system trusts.
-    ///
-    /// # Errors
-    /// The system trusts nobody.
-    pub fn to_the_web() -> Result<Self, Error> {
-        let make = || {
-            let verifier =
-                WebPkiServerVerifier::builder_with_provider(Arc::new(of_the_system()?), provider()).build();
-            let mut config = config(verifier.map_err(|e| Error::of(Path::new(""), e))?, None)?;
-            config.alpn_protocols = vec![HTTP_1.to_vec()];
-            Ok(config)
-        };
-        Live::new("certificates", [], make).map(Self)
     }
 
     /// Connects to members of `cluster` alone, whatever their addresses are.

@@ -59,8 +59,11 @@ pub fn in_file(path: &Path) -> Result<Vec<String>, Error> {
 /// # Errors
 /// It cannot be read.
 pub fn expires(path: &Path) -> Result<u64, Error> {
-    let certificate = &certificates(path)?[0];
-    let (_, read) = X509Certificate::from_der(certificate).map_err(|e| Error::of(path, e))?;
+    expiry_of(&certificates(path)?[0]).map_err(|problem| Error::of(path, problem))
+}
+
+pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Result<u64, String> {
+    let (_, read) = X509Certificate::from_der(certificate).map_err(|e| e.to_string())?;
     Ok(u64::try_from(read.validity().not_after.timestamp()).unwrap_or(0))
 }
 
