@@ -1,6 +1,8 @@
 //! The audit log: the last [`ACTS_MAX`] administrative events, in order.
 
-use crate::command::{Act, Action, Pause, PutNamespace, PutUser, Recorded, Unpark};
+use crate::command::{
+    Act, Action, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX, Transact, Unpark,
+};
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
 use crate::reply::Refusal;
@@ -42,6 +44,16 @@ pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
 pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
     let acts = [Act::CreateNamespace, Act::UpdateNamespace, Act::DeleteNamespace];
     Some((change(op.revision == 0, op.quotas.is_none(), acts), "", op.name.clone()))
+}
+
+/// A schedule changes by a transaction that writes its key and requires the key's version.
+pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
+    let put = op.put.first()?;
+    let name = put.key.strip_prefix(SCHEDULE_PREFIX)?;
+    let condition = op.require.first().and_then(|require| require.condition.as_ref());
+    let is_new = matches!(condition, Some(Condition::Version(key)) if key.version == 0);
+    let acts = [Act::CreateSchedule, Act::UpdateSchedule, Act::DeleteSchedule];
+    on_queue(change(is_new, put.delete, acts), &op.namespace, name)
 }
 
 fn change(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {

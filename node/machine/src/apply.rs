@@ -65,6 +65,7 @@ fn within<S: Store>(
         Err(unreadable) => return Err(unreadable.into()),
     };
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
+    tx.version = batch.format_version;
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     // Each command has a verb, or the batch could not have been read.

@@ -265,7 +265,7 @@ fn row_hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
 pub(crate) fn stored(store: &impl Read) -> Result<u128, StoreError> {
     let Some(row) = store.get(&key::digest())? else { return Ok(0) };
     let bytes: [u8; 16] =
-        row[..].try_into().map_err(|_| StoreError("the digest record is not 16 bytes".into()))?;
+        row[..].try_into().map_err(|_| StoreError("the state checksum is not 16 bytes".into()))?;
     Ok(u128::from_be_bytes(bytes))
 }
 

@@ -25,12 +25,14 @@ pub mod digest;
 pub mod effect;
 mod error;
 mod ids;
+pub mod legacy;
 pub mod limits;
 mod lookup;
 pub mod memory;
 pub mod message;
 mod names;
 mod ops;
+mod owner;
 mod precheck;
 mod quotas;
 pub mod read;
@@ -60,7 +62,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -2,7 +2,9 @@
 
 use quorate_terms::names::is_name;
 
-use crate::limits::{KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, SESSION_NAME_BYTES};
+use crate::limits::{
+    KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, SESSION_NAME_BYTES, USER_NAME_BYTES_MAX,
+};
 use crate::reply::Refusal;
 use crate::store::StoreError;
 
@@ -41,6 +43,27 @@ impl<'a> Name<'a> {
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
         Self::of("name", name).map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
+    }
+
+    pub(crate) fn as_str(self) -> &'a str {
+        self.0
+    }
+}
+
+/// A name that a user can have. It is wide enough for the subjects of identity providers, and fits in an HTTP
+/// header as part of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct UserName<'a>(&'a str);
+
+impl<'a> UserName<'a> {
+    pub(crate) fn of(name: &'a str) -> Result<Self, Refusal> {
+        let is_printable = name.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        if is_printable && name.trim() == name && (1..=USER_NAME_BYTES_MAX).contains(&name.len()) {
+            return Ok(Self(name));
+        }
+        let rule = "printable ASCII characters, without a space at either end";
+        let problem = format!("{} must be 1 to {USER_NAME_BYTES_MAX} {rule}", shown(name));
+        Err(Refusal::Invalid { field: "name", problem: problem.into() })
     }
 
     pub(crate) fn as_str(self) -> &'a str {

@@ -181,6 +181,15 @@ pub struct Settled {
     pub revoked: Vec<Lease>,
 }
 
+impl Settled {
+    /// Adds the reply to a later part of the same request.
+    pub fn append(&mut self, later: Self) {
+        self.refused.extend(later.refused);
+        self.left.extend(later.left);
+        self.revoked.extend(later.revoked);
+    }
+}
+
 /// `count` messages that did not go back, though they were to be retried or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use quorate_terms::pattern;
 use twox_hash::XxHash3_64;
 
+use crate::command::{Permission, Subject};
 use crate::error::Stop;
 use crate::limits::{ROUTE_QUEUES_MAX, ROUTES_MAX};
+use crate::owner::{self, Owners};
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Routed, Routes};
+use crate::tables::row::{self, Owner, Routed, Routes};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
@@ -41,11 +43,18 @@ pub(crate) fn of(rows: &impl Read, id: QueueId) -> Result<Vec<String>, StoreErro
     Ok(row::get(rows, &key::routes(id))?.map_or_else(Vec::new, |row: Routes| row.patterns))
 }
 
+/// The user who set the routes of a queue.
+pub(crate) fn owner_of(rows: &impl Read, id: QueueId) -> Result<Option<Owner>, StoreError> {
+    let Some(route) = of(rows, id)?.pop() else { return Ok(None) };
+    let row: Option<Routed> = row::get(rows, &key::route(id.namespace, hash(first_token(&route)), id.queue))?;
+    Ok(row.and_then(|row| row.owner))
+}
+
 /// Replaces the routes of a queue, which have passed [`check`]. Whether they are others now.
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
-    name: &str,
+    (namespace, name): (&str, &str),
     routes: &[String],
 ) -> Result<bool, Stop> {
     let old = of(&tx.rows, id)?;
@@ -58,7 +67,8 @@ pub(crate) fn set<S: Store>(
     }
     remove(tx, id)?;
     for (token, patterns) in after {
-        tx.put_message(&key::route(id.namespace, token, id.queue), &Routed { name: name.into(), patterns })?;
+        let row = Routed { name: name.into(), patterns, owner: owner::current(tx, namespace) };
+        tx.put_message(&key::route(id.namespace, token, id.queue), &row)?;
     }
     if !routes.is_empty() {
         tx.put_message(&key::routes(id), &Routes { patterns: routes.to_vec() })?;
@@ -79,14 +89,17 @@ pub(crate) fn find(
     rows: &impl Read,
     namespace: u32,
     subject: &str,
+    owners: &mut Owners,
 ) -> Result<BTreeMap<String, QueueId>, StoreError> {
     let mut found = BTreeMap::new();
     for token in [first_token(subject), "*", ">"] {
         let all = key::routes_of_token(namespace, hash(token));
         let mut from = all.clone();
         while let Some((key, value)) = rows.first(&from, &all.end())? {
-            let Routed { name, patterns } = row::decode(&key, value)?;
-            if patterns.iter().any(|route| pattern::matches(route, subject)) {
+            let Routed { name, patterns, owner } = row::decode(&key, value)?;
+            if patterns.iter().any(|route| pattern::matches(route, subject))
+                && owners.may(rows, owner.as_ref(), Permission::Consume, Subject::Subject(subject))?
+            {
                 found.insert(name, QueueId { namespace, queue: key::last_u64(&key)? });
             }
             from = Key::read(&key)?.next();

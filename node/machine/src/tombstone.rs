@@ -83,7 +83,7 @@ fn forget_oldest<S: Store>(
 ) -> Result<(), StoreError> {
     let all = key::tombstone_orders(namespace);
     let Some((order, name)) = tx.rows.first(&all, &all.end())? else { return Ok(()) };
-    let unreadable = |_| StoreError("cannot decode the name in a deletion marker".into());
+    let unreadable = |_| StoreError("cannot decode the name of a deleted queue".into());
     let key = key::tombstone(namespace, Name::stored(std::str::from_utf8(&name).map_err(unreadable)?)?);
     let former: Tombstone = row::get(&tx.rows, &key)?.unwrap_or_default();
     counters.floor_position = counters.floor_position.max(former.next_position);

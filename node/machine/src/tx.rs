@@ -20,6 +20,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) rows: Digested<'a, S>,
     /// Replicated time at this entry.
     pub(crate) now_ms: u64,
+    /// Format version of this entry.
+    pub(crate) version: u32,
     pub(crate) effects: Vec<Effect>,
     /// What was carried out of what was left to do.
     pub(crate) steps: Vec<Step>,
@@ -69,6 +71,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(Self {
             rows,
             now_ms,
+            version: crate::versions::FIRST,
             effects: Vec::new(),
             steps: Vec::new(),
             traced: Vec::new(),

@@ -6,8 +6,9 @@
 //!
 //! The *active* version is a row of the state. A leader writes entries of that version or an earlier one. A
 //! command raises it once every member supports the next one ([`crate::command::RaiseVersion`]). Any addition
-//! to the commands belongs to a new version: `tests/golden/v1.fields` lists the existing fields, and a new
-//! one may be proposed only when its version is active (`Replica::active_version`).
+//! to the commands belongs to a new version: `tests/golden/` lists the fields of each, and a new one may be
+//! proposed only when its version is active (`Replica::active_version`). An entry keeps the meaning of its
+//! own version, whichever is active when it is applied.
 
 use std::fmt;
 
@@ -20,8 +21,12 @@ use crate::command::{Batch, Op};
 use crate::store::{Read, StoreError};
 use crate::tables::{key, row};
 
-/// The version that every cluster begins with.
+/// The oldest version. A state that was never raised has it.
 pub const FIRST: u32 = 1;
+/// Adds owners of forward rules, routes and schedules, audit records of schedules, and user names of any
+/// printable characters. A copy keeps its publisher's `forwarded-…` headers, and only the history of a
+/// forwarded message counts as a loop.
+pub const OWNERS: u32 = 2;
 
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

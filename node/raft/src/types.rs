@@ -328,3 +328,8 @@ pub fn peer_from_wire(member: &wire::Member) -> Result<Peer, Unreadable> {
         versions: versions_from_wire(member.versions)?,
     })
 }
+
+/// The sets of voters in a stored membership of any release.
+pub fn voters_from_bytes(bytes: Bytes) -> Result<Vec<Vec<u64>>, Unreadable> {
+    Ok(membership_from_bytes(bytes)?.configs.into_iter().map(|voters| voters.ids).collect())
+}

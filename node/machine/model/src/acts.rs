@@ -1,6 +1,6 @@
 //! The reference model's audit log, which keeps every administrative operation.
 
-use quorate_machine::command::{Act, Command, Op, Recorded};
+use quorate_machine::command::{Act, Command, Condition, Op, Recorded, RequireVersion};
 use quorate_machine::reply::{Outcome, Refusal};
 
 use crate::naive::Naive;
@@ -53,6 +53,16 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         Op::PutNamespace(one) if one.revision == 0 => (Act::CreateNamespace, nowhere, one.name.clone()),
         Op::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), nowhere, one.subject.clone()),
+        Op::Transact(one) => {
+            let put = one.put.first()?;
+            let absent = Condition::Version(RequireVersion { key: put.key.clone(), version: 0 });
+            let act = match one.require.first() {
+                _ if put.delete => Act::DeleteSchedule,
+                Some(first) if first.condition == Some(absent) => Act::CreateSchedule,
+                _ => Act::UpdateSchedule,
+            };
+            (act, here(&one.namespace), put.key.strip_prefix("$schedule/")?.to_owned())
+        }
         Op::OpenProducer(_)
         | Op::CloseProducer(_)
         | Op::Publish(_)
@@ -60,7 +70,6 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::Credit(_)
         | Op::Detach(_)
         | Op::Settle(_)
-        | Op::Transact(_)
         | Op::Tick(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)

@@ -377,13 +377,15 @@ fn log(store: &impl Read, (namespace, name): (&str, &str), queue: &Queue) -> Sam
             return Err(format!("reading {name} does not get on from {at}"));
         }
         at = page.next;
-        found.extend(page.messages.into_iter().map(|row| (row.position, row.published_at_ms, row.message)));
+        found.extend(page.messages.into_iter().map(|row| {
+            (row.position, row.published_at_ms, row.due_ms.unwrap_or(row.published_at_ms), row.message)
+        }));
         missing.extend(page.missing.into_iter().flat_map(|(from, to)| from..to));
     }
     let all = || queue.positions().zip(&queue.messages);
     let expected: Vec<_> = all()
         .filter(|(position, _)| queue.is_stored(*position) && !queue.is_superseded(*position))
-        .map(|(position, row)| (position, row.published_at_ms, row.bytes.clone()))
+        .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
     same(&format!("what {name} stores"), &found, &expected)?;
     // Of what was superseded it is not said why it left: with others for their age, or before that.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Forward, ForwardOn};
+use quorate_machine::command::{Forward, ForwardOn, Permission, Resource};
 use quorate_machine::message::{self, Header};
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::EventKind;
@@ -11,7 +11,7 @@ use quorate_machine::work::Kind;
 use crate::event::Event;
 use crate::fields::{is_name, require};
 use crate::given_up::{GivenUp, Unsent};
-use crate::naive::{Naive, Queue, Sub, take_first};
+use crate::naive::{Message, Naive, Queue, Sub, take_first};
 use crate::namespaces::{parts, path};
 
 /// From so many queues a message is forwarded, one after the other.
@@ -45,8 +45,14 @@ impl Sub {
 }
 
 /// The copy of a message for another queue; none if it came from there.
-fn copy(of: &message::Message, mut said: Vec<Header>, from: &str, to: &str) -> Option<message::Message> {
-    let before = of.headers.iter().find(|header| header.name == "forwarded-through");
+fn copy(
+    stored: &Message,
+    mut said: Vec<Header>,
+    (from, to): (&str, &str),
+    is_first_version: bool,
+) -> Option<message::Message> {
+    let (of, has_history) = (&stored.content, stored.was_forwarded || is_first_version);
+    let before = of.headers.iter().find(|header| has_history && header.name == "forwarded-through");
     let before = before.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
     let mut through: Vec<&str> = before.split(',').filter(|name| !name.is_empty()).collect();
     if !through.contains(&from) {
@@ -57,8 +63,12 @@ fn copy(of: &message::Message, mut said: Vec<Header>, from: &str, to: &str) -> O
     }
     said.push(Header { name: "forwarded-id".into(), value: of.id.clone().into() });
     said.push(Header { name: "forwarded-through".into(), value: through.join(",").into() });
-    let own = of.headers.iter().filter(|header| !header.name.starts_with("forwarded-")).cloned();
-    let headers = own.chain(said.into_iter().filter(|header| !header.value.is_empty())).collect();
+    let is_replaced = |header: &Header| {
+        said.iter().any(|new| new.name == header.name)
+            || is_first_version && header.name.starts_with("forwarded-")
+    };
+    let own: Vec<Header> = of.headers.iter().filter(|header| !is_replaced(header)).cloned().collect();
+    let headers = own.into_iter().chain(said.into_iter().filter(|header| !header.value.is_empty())).collect();
     Some(message::Message {
         key: of.key.clone(),
         subject: of.subject.clone(),
@@ -85,11 +95,11 @@ impl Naive {
             let namespace = parts(place).0;
             for sub in queue.subs.values_mut() {
                 for GivenUp { position, on, said } in std::mem::take(&mut sub.given_up) {
-                    let message = &queue.messages[(position - 1 - queue.before) as usize].content;
+                    let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
-                    let copy = copy(message, said, &sub.names.0, to);
-                    let to = path(namespace, to);
-                    self.given_up.push(Unsent { from: (queue.id, sub.id, on), position, to, copy });
+                    let copy = copy(message, said, (&sub.names.0, to), self.is_first_version);
+                    let (to, owner) = (path(namespace, to), (sub.owner, sub.names.0.clone()));
+                    self.given_up.push(Unsent { from: (queue.id, sub.id, on), position, to, owner, copy });
                 }
             }
         }
@@ -128,7 +138,11 @@ impl Naive {
 
     fn send(&mut self, one: Unsent) {
         let (now_ms, to) = (self.now_ms, parts(&one.to).1.to_owned());
+        let may = |any_of, queue| self.may(one.owner.0, parts(&one.to).0, any_of, (Resource::Queue, queue));
+        let is_permitted = may(&[Permission::Publish][..], &to)
+            && may(&[Permission::Peek, Permission::Consume], &one.owner.1);
         let problem = match (self.queues.get_mut(&one.to), one.copy) {
+            _ if !is_permitted => Some("the rule's owner lacks permission"),
             (None, _) => Some("there is no such queue"),
             (_, None) => Some("it came from there"),
             (Some(queue), Some(mut copy)) => {
@@ -140,6 +154,9 @@ impl Naive {
                     Err(_) => Some("it does not take such messages"),
                     Ok(()) => {
                         let taken = queue.take_in(&bytes, now_ms, &mut self.told, &mut self.effects);
+                        if let (Ok(_), Some(copy)) = (&taken, queue.messages.last_mut()) {
+                            copy.was_forwarded = !self.is_first_version;
+                        }
                         taken.is_err().then_some("it has no room")
                     }
                 }

@@ -20,6 +20,8 @@ pub struct Unsent {
     pub(crate) position: u64,
     /// Name of the queue that gets it, with its namespace.
     pub(crate) to: String,
+    /// The owner of the rule, and the name of the queue that it forwards from.
+    pub(crate) owner: (u64, String),
     /// What it gets, unless the message came from there.
     pub(crate) copy: Option<message::Message>,
 }

@@ -67,6 +67,8 @@ pub struct Message {
     pub expiry_is_ahead: bool,
     /// It was never published: its position may have been that of a message which was lost.
     pub is_lost: bool,
+    /// A forward rule published it, in an entry of version 2 or later.
+    pub was_forwarded: bool,
 }
 
 /// What positions and tokens of a name go on from.
@@ -131,6 +133,8 @@ pub struct Sub {
     pub filter: Option<Filter>,
     /// What it forwards.
     pub forward: Forward,
+    /// Id of the user who set that; 0: it has no owner.
+    pub owner: u64,
     /// Of its queue and its own.
     pub names: (String, String),
     /// What it gave up because of the command under way, and has a rule for.
@@ -173,6 +177,8 @@ pub struct Queue {
     pub settings: QueueSettings,
     /// Patterns of the subjects that are routed to it.
     pub routes: Vec<String>,
+    /// Id of the user who set them; 0: they have no owner.
+    pub owner: u64,
     /// Of the settings.
     pub revision: u64,
     /// When it was created.
@@ -269,6 +275,10 @@ pub struct Space {
 pub struct Naive {
     /// Replicated time.
     pub now_ms: u64,
+    /// The entry under way is of version 1.
+    pub is_first_version: bool,
+    /// Id of the user who owns what the command under way sets up; 0: none.
+    pub(crate) owner: u64,
     /// By name.
     pub queues: BTreeMap<String, Queue>,
     /// What deleted queues left, by their names, with the number of the deletion.

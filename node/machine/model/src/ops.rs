@@ -14,6 +14,7 @@ impl Naive {
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
         self.effects.clear();
         self.now_ms = self.now_ms.max(entry.time_ms);
+        self.is_first_version = entry.format_version == 1;
         let answers = entry.commands.iter().filter_map(|command| self.carry_out_for(command)).collect();
         self.end();
         answers

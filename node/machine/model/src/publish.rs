@@ -290,7 +290,16 @@ impl Queue {
         while self.next_position() < self.next_given() {
             let (published_at_ms, due_ms, ttl_ms, bytes) = (0, 0, 0, Bytes::new());
             let (content, expiry_is_ahead, is_lost) = (message::Message::default(), false, true);
-            let lost = Message { published_at_ms, bytes, content, due_ms, ttl_ms, expiry_is_ahead, is_lost };
+            let lost = Message {
+                published_at_ms,
+                bytes,
+                content,
+                due_ms,
+                ttl_ms,
+                expiry_is_ahead,
+                is_lost,
+                was_forwarded: false,
+            };
             self.subs.values_mut().for_each(|sub| sub.note_new(&lost));
             self.messages.push(lost);
         }
@@ -303,7 +312,16 @@ impl Queue {
         let ttl_ms = if content.ttl_ms == 0 { self.settings.ttl_ms } else { content.ttl_ms };
         let expiry_is_ahead = ttl_ms > 0;
         let (published_at_ms, is_lost) = (now_ms, false);
-        let message = Message { published_at_ms, bytes, content, due_ms, ttl_ms, expiry_is_ahead, is_lost };
+        let message = Message {
+            published_at_ms,
+            bytes,
+            content,
+            due_ms,
+            ttl_ms,
+            expiry_is_ahead,
+            is_lost,
+            was_forwarded: false,
+        };
         self.skip_lost();
         for sub in self.subs.values_mut() {
             let is_behind = sub.is_behind();

@@ -49,6 +49,7 @@ impl Naive {
             id: self.last_queue,
             settings: queue,
             routes: command.routes.clone(),
+            owner: self.owner,
             revision: 1,
             created_at_ms: now_ms,
             before: begin.position,
@@ -63,14 +64,14 @@ impl Naive {
             is_trace_cut: false,
         };
         let start = Start { kind: StartKind::Latest.into(), at: 0 };
-        let kept = (settings, filter, command.forward.clone());
+        let kept = (settings, filter, command.forward.clone(), self.owner);
         row.add_sub((&command.name, "default"), kept, &start, now_ms, &mut None)?;
         self.queues.insert(path, row);
         Ok(Reply::QueueCreated { settings, created: true, created_at_ms: now_ms, queue })
     }
 
     pub(crate) fn update(&mut self, command: &UpdateQueue) -> Outcome {
-        let (now_ms, mut effects) = (self.now_ms, Vec::new());
+        let (now_ms, mut effects, owner) = (self.now_ms, Vec::new(), self.owner);
         let queue = self.queue(&command.namespace, &command.name)?;
         let settings = fields::queue_settings(&command.queue)?;
         fields::revision(command.revision, queue.revision)?;
@@ -89,6 +90,9 @@ impl Naive {
             (queue.is_trace_cut, queue.is_unswept) = (true, true);
         }
         queue.settings = settings;
+        if queue.routes != command.routes {
+            queue.owner = owner;
+        }
         queue.routes.clone_from(&command.routes);
         queue.revision += u64::from(is_new);
         if bounds_are_new {

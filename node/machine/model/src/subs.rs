@@ -106,7 +106,7 @@ impl Queue {
     pub(crate) fn add_sub(
         &mut self,
         (queue, name): (&str, &str),
-        (settings, filter, forward): (Settings, Option<Filter>, Forward),
+        (settings, filter, forward, owner): (Settings, Option<Filter>, Forward, u64),
         start: &Start,
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
@@ -120,6 +120,7 @@ impl Queue {
             settings,
             filter,
             forward,
+            owner,
             names: (queue.into(), name.into()),
             given_up: Vec::new(),
             revision: 1,
@@ -221,7 +222,7 @@ impl Naive {
     }
 
     pub(crate) fn create_sub(&mut self, command: &CreateSub) -> Outcome {
-        let (now_ms, mut told) = (self.now_ms, self.told.clone());
+        let (now_ms, mut told, owner) = (self.now_ms, self.told.clone(), self.owner);
         let space = self.space(&command.namespace)?;
         let held = self.held_in(&command.namespace, space.id).subscriptions;
         let queue = self.queue(&command.namespace, &command.queue)?;
@@ -245,14 +246,14 @@ impl Naive {
         queue.resolve(&command.start, now_ms)?;
         check("subscriptions", held + 1, space.quotas.subscriptions)?;
         let names = (command.queue.as_str(), command.name.as_str());
-        let kept = (settings, filter, command.forward.clone());
+        let kept = (settings, filter, command.forward.clone(), owner);
         let added = queue.add_sub(names, kept, &command.start, now_ms, &mut told);
         self.told = told;
         added.map(|()| Reply::SubCreated { settings, created: true })
     }
 
     pub(crate) fn update_sub(&mut self, command: &UpdateSub) -> Outcome {
-        let forward = self.find_forward(&command.namespace, &command.forward);
+        let (forward, owner) = (self.find_forward(&command.namespace, &command.forward), self.owner);
         let sub = self.queue(&command.namespace, &command.queue)?.sub(&command.name)?;
         let settings = fields::settings(&command.settings)?;
         let filter = fields::filter(command.filter.as_ref())?;
@@ -265,6 +266,7 @@ impl Naive {
         }
         if sub.forward != command.forward {
             forward?;
+            sub.owner = owner;
         }
         if (sub.settings, &sub.filter, &sub.forward) != (settings, &filter, &command.forward) {
             (sub.settings, sub.filter) = (settings, filter);

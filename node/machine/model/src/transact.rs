@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Condition, LeaseRange, Outcome as To, Put, Require, Reschedule, SettleLease, SettleRange, Transact,
+    Condition, LeaseRange, Outcome as To, Permission, Put, Require, Reschedule, Resource, SettleLease,
+    SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::message::{Message, attributes};
@@ -171,11 +172,14 @@ impl Naive {
     /// Each message gets into every queue that has a route for its subject.
     fn route(&mut self, namespace: &str, nth: u32, messages: &[Bytes]) -> Result<Vec<Placed>, Refusal> {
         let content = |bytes: &Bytes| Message::decode(bytes.clone()).unwrap_or_default();
-        let takes = |queue: &Queue, subject: &str| queue.routes.iter().any(|route| is_route(route, subject));
+        let takes = |naive: &Self, queue: &Queue, subject: &str| {
+            queue.routes.iter().any(|route| is_route(route, subject))
+                && naive.may(queue.owner, namespace, &[Permission::Consume], (Resource::Subject, subject))
+        };
         let id = self.space(namespace)?.id;
         for message in messages {
             let subject = content(message).subject;
-            if !self.queues.values().any(|queue| queue.namespace == id && takes(queue, &subject)) {
+            if !self.queues.values().any(|queue| queue.namespace == id && takes(self, queue, &subject)) {
                 return Err(Refusal::Unroutable(subject));
             }
         }
@@ -184,7 +188,7 @@ impl Naive {
         let paths: Vec<String> = self.queues.iter().filter(is_here).map(|(path, _)| path.clone()).collect();
         for path in paths {
             let (row, queue) = (&self.queues[&path], parts(&path).1.to_owned());
-            let wanted = |bytes: &&Bytes| takes(row, &content(bytes).subject);
+            let wanted = |bytes: &&Bytes| takes(self, row, &content(bytes).subject);
             let some: Vec<Bytes> = messages.iter().filter(wanted).cloned().collect();
             if !some.is_empty() {
                 let attributes = some.iter().fold(0, |all, bytes| all | attributes(&content(bytes)));

@@ -1,7 +1,7 @@
 //! Users in the reference model.
 
 use prost::Message as _;
-use quorate_machine::command::{Command, Grant, PutUser, User};
+use quorate_machine::command::{Command, Grant, Permission, PutUser, Resource, User};
 use quorate_machine::limits::{
     GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, SUBJECT_BYTES_MAX, TOKEN_HASH_BYTES, TOKENS_MAX,
     USER_BYTES_MAX, USERS_MAX,
@@ -9,7 +9,7 @@ use quorate_machine::limits::{
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::fields::{is_name, require};
-use crate::filter::is_pattern;
+use crate::filter::{is_pattern, is_route};
 use crate::naive::{Known, Naive};
 
 const ALL: &str = "*";
@@ -23,9 +23,27 @@ impl Naive {
             0 => caller.revision == u64::from(!self.users.is_empty()),
             id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),
         });
+        self.owner = command.caller.filter(|_| !self.is_first_version).map_or(0, |caller| caller.user);
         let outcome = if is_same { self.carry_out(op) } else { Err(Refusal::AccessChanged) };
+        self.owner = 0;
         self.note_act(command, &outcome);
         Some(outcome)
+    }
+
+    /// Whether an owner has one of these permissions on a queue or a subject.
+    pub fn may(&self, owner: u64, namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let matches = |grant: &Grant| match (on, grant.pattern.strip_suffix(ALL)) {
+            ((resource, _), _) if resource != grant.resource() => false,
+            ((Resource::Subject, subject), _) => is_route(&grant.pattern, subject),
+            ((_, name), Some(prefix)) => name.starts_with(prefix),
+            ((_, name), None) => name == grant.pattern,
+        };
+        let grants =
+            self.users.values().filter(|known| known.id == owner).flat_map(|known| &known.user.grants);
+        let mut here = grants.filter(|grant| [ALL, namespace].contains(&grant.namespace.as_str()));
+        let has = |grant: &Grant| any_of.iter().any(|one| grant.permissions.contains(&(*one as i32)));
+        owner == 0 || here.any(|grant| grant.permissions.contains(&ADMIN) || has(grant) && matches(grant))
     }
 
     pub(crate) fn put_user(&mut self, command: &PutUser) -> Outcome {
@@ -64,7 +82,10 @@ fn can_do_everything(user: &User) -> bool {
 }
 
 pub(crate) fn validate(command: &PutUser) -> Result<(), Refusal> {
-    require(is_name(&command.name), "name")?;
+    let name = &command.name;
+    let is_printable = name.chars().all(|c| c == ' ' || c.is_ascii_graphic());
+    let is_trimmed = !name.starts_with(' ') && !name.ends_with(' ');
+    require(is_printable && is_trimmed && !name.is_empty() && name.len() <= 253, "name")?;
     let Some(user) = &command.user else { return Ok(()) };
     require(user.encoded_len() <= USER_BYTES_MAX, "user")?;
     require(user.password.len() <= PASSWORD_HASH_BYTES_MAX, "password")?;

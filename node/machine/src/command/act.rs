@@ -102,4 +102,10 @@ pub enum Act {
     BackUpCluster = 23,
     /// This cluster was made from a backup.
     RestoreCluster = 24,
+    /// A schedule was created. This and the next two need version 2.
+    CreateSchedule = 25,
+    /// It was replaced.
+    UpdateSchedule = 26,
+    /// It was deleted.
+    DeleteSchedule = 27,
 }

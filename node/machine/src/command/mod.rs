@@ -36,9 +36,9 @@ pub use subscription::{CreateSub, DeleteSub, Filter, Pause, Seek, Start, StartKi
 pub use table::{Ask, Command, Op};
 pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
-    SettleLease, TakeParked, Transact,
+    SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
-pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, User};
+pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Subject, User};
 
 /// One entry of the log.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -254,7 +254,7 @@ operations! {
         precheck: precheck::transact(store, c),
         apply: ops::transact(tx, &c),
         weight: weight::transaction(c),
-        audit: None,
+        audit: acts::schedule(c),
         access: Access::Transaction(c),
     }
 

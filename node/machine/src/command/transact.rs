@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use super::SettleRange;
 
+/// Keys that begin with this hold schedules. Only the leader writes them.
+pub const SCHEDULE_PREFIX: &str = "$schedule/";
+
 /// Settles leases, cancels, takes parked messages, publishes and writes keys in one step, if all of it is
 /// possible and every requirement holds; otherwise nothing of it happens.
 #[derive(Clone, PartialEq, prost::Message)]

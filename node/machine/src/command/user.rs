@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use quorate_terms::pattern;
 
 /// Creates, changes or deletes a user.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -109,7 +110,49 @@ pub struct Caller {
     pub revision: u64,
 }
 
+/// What a permission is needed for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject<'a> {
+    /// A queue.
+    Queue(&'a str),
+    /// A subject that is published to.
+    Subject(&'a str),
+    /// Every subject that a pattern matches.
+    Subjects(&'a str),
+    /// A key of the KV.
+    Key(&'a str),
+    /// Every key that begins with this.
+    Keys(&'a str),
+    /// Anything in the namespace.
+    Some,
+}
+
 impl Grant {
+    /// Whether it permits an action in a namespace.
+    pub fn permits(&self, namespace: &str, permission: Permission, subject: Subject<'_>) -> bool {
+        self.applies_in(namespace)
+            && (self.gives(Permission::Admin) || self.gives(permission) && self.covers(subject))
+    }
+
+    /// Whether it is for this namespace.
+    pub fn applies_in(&self, namespace: &str) -> bool {
+        self.namespace == "*" || self.namespace == namespace
+    }
+
+    /// Whether its pattern matches, whatever it permits.
+    pub fn covers(&self, subject: Subject<'_>) -> bool {
+        let is = |resource: Resource| self.resource == resource as i32;
+        let begins = |name: &str| self.pattern.strip_suffix('*').is_some_and(|begin| name.starts_with(begin));
+        match subject {
+            Subject::Queue(name) => is(Resource::Queue) && (self.pattern == name || begins(name)),
+            Subject::Key(name) => is(Resource::Key) && (self.pattern == name || begins(name)),
+            Subject::Keys(prefix) => is(Resource::Key) && begins(prefix),
+            Subject::Subject(name) => is(Resource::Subject) && pattern::matches(&self.pattern, name),
+            Subject::Subjects(other) => is(Resource::Subject) && pattern::covers(&self.pattern, other),
+            Subject::Some => true,
+        }
+    }
+
     /// Whether it gives this permission.
     pub fn gives(&self, permission: Permission) -> bool {
         self.permissions.contains(&permission.into())

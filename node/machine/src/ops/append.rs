@@ -33,6 +33,8 @@ pub(super) struct Messages<'a> {
     pub(super) attributes: u32,
     /// The session that they are published in; 0: none.
     pub(super) producer: u64,
+    /// A forward rule publishes them.
+    pub(super) forwarded: bool,
 }
 
 impl Messages<'_> {
@@ -204,7 +206,7 @@ pub(super) fn write<S: Store>(
 
 /// What the queue has to know of the messages, if there is anything to know.
 fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings) -> Columns {
-    let mut columns = Columns::default();
+    let mut columns = Columns { forwarded: messages.forwarded, ..Columns::default() };
     let (ttl_ms, hashed) = (settings.ttl_ms, settings.retain.latest_per_key);
     let attributes = messages.attributes | if hashed { KEYED } else { 0 };
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {

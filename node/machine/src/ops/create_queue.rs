@@ -38,7 +38,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_queue += 1;
     let id = QueueId { namespace, queue: ids.last_queue };
-    routes::set(tx, id, &command.name, &command.routes)?;
+    routes::set(tx, id, (&command.namespace, &command.name), &command.routes)?;
     tx.put_message(&key::ids(), &ids)?;
     counts.queues += 1;
     counts.subscriptions += 1;
@@ -58,7 +58,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         ..Queue::default()
     });
     let sub = add_sub(tx, id, Name::DEFAULT, resolved, filter, next_position)?;
-    forward::set(tx, sub, (&command.name, Name::DEFAULT), &command.forward)?;
+    forward::set(tx, sub, (&command.namespace, &command.name, Name::DEFAULT), &command.forward)?;
     Ok(Reply::QueueCreated { settings: resolved, created: true, created_at_ms, queue })
 }
 

@@ -10,9 +10,12 @@ use prost::Message as _;
 use super::append::{self, Messages};
 use crate::command::ForwardOn;
 use crate::error::Stop;
-use crate::limits::{FORWARD_HEADER_PREFIX, FORWARD_ROWS_MIN, FORWARD_THROUGH_MAX, FORWARDS_WAITING_MAX};
+use crate::limits::{
+    FORWARD_HEADER_PREFIX, FORWARD_HEADERS, FORWARD_ROWS_MIN, FORWARD_THROUGH_MAX, FORWARDS_WAITING_MAX,
+};
 use crate::message::{Header, Message, attributes};
 use crate::names::Name;
+use crate::owner::Owners;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::runs::{Run, State};
@@ -20,6 +23,7 @@ use crate::subs::trace;
 use crate::tables::row::{self, Unsent};
 use crate::tables::{EventKind, Key, QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::OWNERS;
 use crate::work::{Kind, Step};
 
 /// Publishes copies of what was noted in this entry and of what earlier ones left, as far as there is room;
@@ -158,6 +162,11 @@ fn send<S: Store>(
     number: usize,
     bodies: &mut Bodies,
 ) -> Result<(), StoreError> {
+    let position = of.first_position + number as u64;
+    let run = Run::fresh(position, 1, State::Ready);
+    if !Owners::default().may_forward(&tx.rows, of.owner.as_ref(), (&of.from_queue, &of.to))? {
+        return account(tx, of, &run, Err("the rule's owner lacks permission"));
+    }
     let queue = QueueId { namespace: of.namespace, queue: of.queue };
     let body = bodies.read(&tx.rows, queue, of.chunk)?;
     let before: usize = of.lengths[..number].iter().map(|length| *length as usize).sum();
@@ -167,7 +176,6 @@ fn send<S: Store>(
         bytes.ok_or_else(|| StoreError(format!("{queue:?}: the body at {} is too short", of.chunk)))?;
     // What cannot be read was not admitted.
     let message = Message::decode(body.slice_ref(bytes)).unwrap_or_default();
-    let position = of.first_position + number as u64;
     let done = match publish(tx, of, position, message) {
         Ok(()) => Ok(()),
         Err(Stop::Refused(refusal)) => Err(match refusal {
@@ -178,7 +186,7 @@ fn send<S: Store>(
         }),
         Err(Stop::Store(error)) => return Err(error),
     };
-    account(tx, of, &Run::fresh(position, 1, State::Ready), done)
+    account(tx, of, &run, done)
 }
 
 fn publish<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Message) -> Result<(), Stop> {
@@ -186,13 +194,19 @@ fn publish<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Me
     let queue = row::get_u64(&tx.rows, &key::queue_name(of.namespace, name))?;
     let queue = queue.ok_or_else(|| Refusal::UnknownQueue(of.to.clone()))?;
     let to = QueueId { namespace: of.namespace, queue };
-    let mut copy = copy(of, position, message)?;
+    let mut copy = copy(of, position, message, tx.version)?;
     if !tx.queue(to)?.settings.priorities {
         copy.priority = 0;
     }
     let bytes = Bytes::from(copy.encode_to_vec());
     let lengths = [bytes.len() as u32]; // no message is nearly that long
-    let messages = Messages { lengths: &lengths, bytes: &bytes, attributes: attributes(&copy), producer: 0 };
+    let messages = Messages {
+        lengths: &lengths,
+        bytes: &bytes,
+        attributes: attributes(&copy),
+        producer: 0,
+        forwarded: tx.version >= OWNERS,
+    };
     messages.check_attributes(tx, to)?;
     append::plan(tx, to, messages)?.carry_out(tx)?;
     Ok(())
@@ -200,9 +214,11 @@ fn publish<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Me
 
 /// A message as another queue gets it: due at once, with what it is about in its headers. Refused if it came
 /// from there, or through too many queues.
-fn copy(of: &Unsent, position: u64, message: Message) -> Result<Message, Refusal> {
+fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message.headers.iter().find(|header| header.name == name_of("through"));
+    // A client that publishes a message again starts its history anew.
+    let through = through.filter(|_| of.were_forwarded || version < OWNERS);
     let through = through.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
     let mut through: Vec<&str> = through.split(',').filter(|name| !name.is_empty()).collect();
     if !through.contains(&of.from_queue.as_str()) {
@@ -213,7 +229,10 @@ fn copy(of: &Unsent, position: u64, message: Message) -> Result<Message, Refusal
     }
     let on = ForwardOn::try_from(of.on).unwrap_or(ForwardOn::Unspecified);
     let mut headers = message.headers;
-    headers.retain(|header| !header.name.starts_with(FORWARD_HEADER_PREFIX));
+    headers.retain(|header| match version < OWNERS {
+        true => !header.name.starts_with(FORWARD_HEADER_PREFIX),
+        false => !FORWARD_HEADERS.contains(&header.name.as_str()),
+    });
     for (what, value) in [
         ("on", on.as_word().to_owned()),
         ("from", of.from_queue.clone()),

@@ -22,7 +22,7 @@ use crate::tx::Tx;
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish { lengths, messages: bytes, attributes, .. } = &command;
     let (lengths, attributes) = (&lengths[..], *attributes);
-    let all = Messages { lengths, bytes, attributes, producer: command.producer };
+    let all = Messages { lengths, bytes, attributes, producer: command.producer, forwarded: false };
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {

@@ -7,7 +7,7 @@
 use crate::command::{PutUser, User};
 use crate::error::Done;
 use crate::limits::USERS_MAX;
-use crate::names::Name;
+use crate::names::UserName;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::tables::key;
@@ -16,7 +16,7 @@ use crate::tx::Tx;
 
 pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
     let PutUser { name, revision: given, user } = command;
-    let name_key = key::user(Name::of("name", &name)?);
+    let name_key = key::user(UserName::of(&name)?);
     let before: Option<row::User> = row::get(&tx.rows, &name_key)?;
     match &before {
         Some(_) if given == 0 => return Err(Refusal::UserExists(name).into()),

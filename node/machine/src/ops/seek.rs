@@ -65,7 +65,7 @@ fn held_in<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Ve
         from = Key::read(&row)?.next();
         let first = key::last_u64(&row)?;
         let run = runs::get(&tx.rows, id, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the lease range at {first}")))?;
+            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
         let cost = if sub.is_keyed() || run.noted { run.count } else { 1 };
         *left = left.checked_sub(cost).ok_or(Refusal::LimitReached {
             what: "leases that are held while a queue is purged (a seek of each subscription to the latest message takes leases away)",

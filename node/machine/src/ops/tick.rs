@@ -118,8 +118,7 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
         return Ok(None);
     }
     let run = runs::get(&tx.rows, sub, first)?;
-    let run =
-        run.ok_or_else(|| StoreError(format!("a deadline of {sub:?} has no message range at {first}")))?;
+    let run = run.ok_or_else(|| StoreError(format!("{sub:?} has a timer for unknown message {first}")))?;
     tx.touch(sub);
     Ok(Some((sub, run)))
 }

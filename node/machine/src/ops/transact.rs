@@ -142,7 +142,8 @@ fn publish_to<S: Store>(
     (bounds, published): (&mut Bounds, &mut Vec<Placed>),
 ) -> Result<(), Stop> {
     let PublishTo { queue, lengths, messages: bytes, attributes } = publish;
-    let messages = Messages { lengths, bytes, attributes: *attributes, producer: command.producer };
+    let messages =
+        Messages { lengths, bytes, attributes: *attributes, producer: command.producer, forwarded: false };
     if queue.is_empty() {
         return route(tx, command, nth, messages, (bounds, published));
     }
@@ -176,9 +177,10 @@ fn route<S: Store>(
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let mut known: BTreeMap<String, BTreeMap<String, QueueId>> = BTreeMap::new();
     let mut queues: BTreeMap<String, (QueueId, Vec<usize>)> = BTreeMap::new();
+    let mut owners = crate::owner::Owners::default();
     for (at, message) in messages.each().enumerate() {
         if !known.contains_key(&message.subject) {
-            let found = routes::find(&tx.rows, namespace, &message.subject)?;
+            let found = routes::find(&tx.rows, namespace, &message.subject, &mut owners)?;
             // To match their patterns is as much again as to read them.
             tx.rows.work(found.len() as u64);
             bounds.check(tx)?;

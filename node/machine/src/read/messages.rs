@@ -23,6 +23,8 @@ pub struct Stored {
     pub position: u64,
     /// When it was published, by replicated time.
     pub published_at_ms: u64,
+    /// When it is or was due, after any rescheduling; `None` if no message of its batch was delayed.
+    pub due_ms: Option<u64>,
     /// The encoded [`crate::message::Message`].
     pub message: Bytes,
 }
@@ -149,7 +151,12 @@ impl Filling {
             self.bytes += bytes;
             let message = chunk.kept_message(body, position)?;
             let published_at_ms = chunk.published_at_ms();
-            self.page.messages.push(Stored { position, published_at_ms, message });
+            self.page.messages.push(Stored {
+                position,
+                published_at_ms,
+                due_ms: chunk.has(crate::message::DELAYED).then(|| chunk.due_ms(position)),
+                message,
+            });
             self.page.next += 1;
         }
         Ok(true)

@@ -18,6 +18,7 @@ mod rows;
 mod stat;
 mod trace;
 mod users;
+mod warnings;
 
 pub use acts::{Acts, acts};
 pub use consumers::{ConsumerInfo, consumers, consumers_of};
@@ -34,7 +35,8 @@ pub use producers::{ProducerInfo, producers};
 pub use queues::{QueueInfo, SubInfo, queue, queues, subs};
 pub use stat::{Counts, Stat, stat};
 pub use trace::{Trace, TraceEvent, trace};
-pub use users::{UserInfo, revision_of, user, users};
+pub use users::{UserInfo, revision_of, user, user_by_id, users};
+pub use warnings::{Warning, forwarded_from, warnings};
 
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ids};

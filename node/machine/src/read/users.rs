@@ -3,8 +3,8 @@
 use super::error::ReadError;
 use super::rows;
 use crate::command::User;
-use crate::limits::{NAME_BYTES_MAX, PAGE_MAX};
-use crate::names::Name;
+use crate::limits::{PAGE_MAX, USER_NAME_BYTES_MAX};
+use crate::names::UserName;
 use crate::store::{Read, StoreError};
 use crate::tables::row;
 use crate::tables::{Key, Table, key};
@@ -24,8 +24,13 @@ pub struct UserInfo {
 
 /// The user of that name, if there is one. Refused if it can be no name.
 pub fn user(store: &impl Read, name: &str) -> Result<Option<UserInfo>, ReadError> {
-    let found: Option<row::User> = row::get(store, &key::user(Name::of("name", name)?))?;
+    let found: Option<row::User> = row::get(store, &key::user(UserName::of(name)?))?;
     Ok(found.map(|row| info(name.to_owned(), row)))
+}
+
+/// The user with this id, unless it was deleted.
+pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreError> {
+    Ok(crate::owner::user(store, id)?.map(|(name, row)| info(name, row)))
 }
 
 /// Users by name from after `after` on, at most `limit` (0 or more than 1000 mean 1000), and whether there
@@ -33,7 +38,7 @@ pub fn user(store: &impl Read, name: &str) -> Result<Option<UserInfo>, ReadError
 pub fn users(store: &impl Read, after: &str, limit: u32) -> Result<(Vec<UserInfo>, bool), ReadError> {
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::all(Table::User);
-    let (mut from, end) = (rows::behind(&all, after, NAME_BYTES_MAX)?, all.end());
+    let (mut from, end) = (rows::behind(&all, after, USER_NAME_BYTES_MAX)?, all.end());
     let mut found = Vec::new();
     while let Some((row, value)) = store.first(&from, &end)? {
         if found.len() == limit {

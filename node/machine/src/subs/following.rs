@@ -122,7 +122,7 @@ fn lose<S: Store>(
             return Ok(Some(first));
         }
         let run = runs::get(&tx.rows, former, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the lease range at {first}")))?;
+            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
         runs::check_holder(&run, former, consumer)?;
         runs::erase_abandoned(tx, former, &run)?;
         if let Some((consumer, lease)) = run.lease(former) {

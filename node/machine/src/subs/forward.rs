@@ -42,7 +42,7 @@ pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Forward, StoreError> {
 pub(crate) fn set<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
-    (queue, subscription): (&str, Name<'_>),
+    (namespace, queue, subscription): (&str, &str, Name<'_>),
     rules: &Forward,
 ) -> Result<(), StoreError> {
     let some = *rules != Forward::default();
@@ -50,8 +50,12 @@ pub(crate) fn set<S: Store>(
     if !some {
         return tx.rows.delete(&key::forward(id));
     }
-    let row =
-        Forwarding { rules: rules.clone(), queue: queue.into(), subscription: subscription.as_str().into() };
+    let row = Forwarding {
+        rules: rules.clone(),
+        queue: queue.into(),
+        subscription: subscription.as_str().into(),
+        owner: crate::owner::current(tx, namespace),
+    };
     tx.put_message(&key::forward(id), &row)
 }
 
@@ -90,6 +94,8 @@ pub(crate) fn note<S: Store>(
             from_queue: row.queue.clone(),
             from_subscription: row.subscription.clone(),
             to: to.into(),
+            owner: row.owner.clone(),
+            were_forwarded: chunk.was_forwarded(),
         };
         tx.unsent.push(unsent);
         at = stop;

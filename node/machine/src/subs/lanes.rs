@@ -233,7 +233,7 @@ pub(crate) fn waiting_from(rows: &impl Read, id: LaneId, from: u64) -> Result<Op
 }
 
 pub(crate) fn lost(id: LaneId, position: u64) -> StoreError {
-    StoreError(format!("{id:?} has a message at {position} that has no message range"))
+    StoreError(format!("ordering group {id:?} lists message {position}, which has no delivery state"))
 }
 
 /// Takes note of a lease that a subscription brought along under a new number.

@@ -230,7 +230,7 @@ fn singles<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, lowest: u64) -> Result<Vec<
 /// is the caller's.
 fn revoke<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run, over: bool) -> Result<(), StoreError> {
     let run = runs::at(&tx.rows, sub, part.first)?
-        .ok_or_else(|| StoreError(format!("{sub:?} has no message range at {}", part.first)))?;
+        .ok_or_else(|| StoreError(format!("{sub:?} has no delivery state for message {}", part.first)))?;
     let Some((consumer, lease)) = part.lease(sub) else { return Ok(()) };
     let taken = runs::take(tx, sub, &run, part.first, part.end())?;
     tx.effects.push(Effect::Revoked { consumer, lease });

@@ -161,9 +161,7 @@ impl Run {
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
-        _ => {
-            Err(StoreError(format!("the message range at {} is not held by consumer {consumer}", run.first)))
-        }
+        _ => Err(StoreError(format!("the messages at {} are not leased to consumer {consumer}", run.first))),
     }
 }
 
@@ -242,7 +240,8 @@ pub(crate) fn held(
         };
         let first = key::last_u64(&key)?;
         let run = get(rows, sub, first)?;
-        let run = run.ok_or_else(|| StoreError(format!("missing record for the lease range at {first}")))?;
+        let run =
+            run.ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
         next = run.end().max(first.saturating_add(1));
         if run.end() > from {
             runs.push(run);

@@ -79,7 +79,7 @@ fn release<S: Store>(
         }
         begun = true;
         let run = runs::get(&tx.rows, sub, first)?
-            .ok_or_else(|| StoreError(format!("missing record for the lease range at {first}")))?;
+            .ok_or_else(|| StoreError(format!("missing record for the leased messages at {first}")))?;
         runs::check_holder(&run, sub, consumer)?;
         let to = if whole { run.end() } else { run.first + run.count.min(tx.room_in(sub)?) };
         let part = runs::take(tx, sub, &run, run.first, to)?;

@@ -1,6 +1,6 @@
 //! The chunk row: the metadata of one published batch. The message bytes are in a separate body row.
 //!
-//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`] and [`KEY_HASHES`]),
+//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and [`FORWARDED`]),
 //! publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue before this
 //! chunk (u64). With [`SAME_EXPIRY`], the shared expiry time (u64, ms) follows. Then comes each message's end
 //! offset (u32) in the body row. Last are the per-message arrays, each present only if flagged: key hash
@@ -26,6 +26,8 @@ const COPY_BELOW_BYTES: usize = 4 * 1024 * 1024;
 const SAME_EXPIRY: u8 = 1 << 4;
 /// The queue retains the latest message of each key, and has to tell keys apart.
 const KEY_HASHES: u8 = 1 << 6;
+/// A forward rule published the messages. Since version 2.
+const FORWARDED: u8 = 1 << 7;
 
 /// What messages have besides their bytes: for each of them, or empty if none has it.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +40,7 @@ pub(crate) struct Columns {
     /// If not 0, when all of them expire; then `expires_ms` is empty.
     pub(crate) all_expire_ms: u64,
     pub(crate) key_hashes: Vec<u128>,
+    pub(crate) forwarded: bool,
 }
 
 /// The values that a chunk may have for each message, in their order, with their lengths.
@@ -81,6 +84,7 @@ impl Chunk {
             | flag(!columns.priorities.is_empty(), PRIORITISED)
             | flag(!columns.ids.is_empty(), IDENTIFIED)
             | flag(!columns.key_hashes.is_empty(), KEY_HASHES.into())
+            | flag(columns.forwarded, FORWARDED.into())
             | flag(columns.all_expire_ms != 0, SAME_EXPIRY.into());
         let each = END_BYTES + width_of(flags);
         let mut row = Vec::with_capacity(HEAD_BYTES + TIME_BYTES + lengths.len() * each);
@@ -124,6 +128,10 @@ impl Chunk {
     pub(crate) fn has(&self, attributes: u32) -> bool {
         let same = if self.row[0] & SAME_EXPIRY == 0 { 0 } else { EXPIRES };
         (u32::from(self.row[0]) | same) & attributes != 0
+    }
+
+    pub(crate) fn was_forwarded(&self) -> bool {
+        self.row[0] & FORWARDED != 0
     }
 
     pub(crate) fn count(&self) -> u64 {

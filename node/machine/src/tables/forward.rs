@@ -1,5 +1,6 @@
 //! Row types for forward rules and pending forwards.
 
+use super::user::Owner;
 use crate::command::{Forward, ForwardOn};
 
 /// See [`super::Table::Forward`].
@@ -12,6 +13,8 @@ pub(crate) struct Forwarding {
     pub queue: String,
     #[prost(string, tag = "3")]
     pub subscription: String,
+    #[prost(message, optional, tag = "4")]
+    pub owner: Option<Owner>,
 }
 
 /// Messages at consecutive positions of one chunk, of which copies are to be published. See
@@ -51,6 +54,12 @@ pub(crate) struct Unsent {
     /// Name of the queue that gets them.
     #[prost(string, tag = "14")]
     pub to: String,
+    /// Of the rule.
+    #[prost(message, optional, tag = "15")]
+    pub owner: Option<Owner>,
+    /// The messages were forwarded to their queue, not published by a client.
+    #[prost(bool, tag = "16")]
+    pub were_forwarded: bool,
 }
 
 impl Unsent {

@@ -12,7 +12,7 @@ pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Forwarding, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::trace::{Event, Traced};
-pub(crate) use super::user::{Access, Caller, User};
+pub(crate) use super::user::{Access, Caller, Owner, User};
 
 /// See [`super::Table::Meta`]: the next id of each kind. Zero means that none was given out yet.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -174,6 +174,8 @@ pub(crate) struct Routed {
     pub name: String,
     #[prost(string, repeated, tag = "2")]
     pub patterns: Vec<String>,
+    #[prost(message, optional, tag = "3")]
+    pub owner: Option<Owner>,
 }
 
 /// See [`super::Table::Sub`].

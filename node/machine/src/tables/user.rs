@@ -35,3 +35,13 @@ pub(crate) struct Access {
     #[prost(uint64, tag = "2")]
     pub admins: u64,
 }
+
+/// The user who set a forward rule or a route, which works only while that user has the permissions for it.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Owner {
+    #[prost(uint64, tag = "1")]
+    pub user: u64,
+    /// Name of the namespace, as grants have it.
+    #[prost(string, tag = "2")]
+    pub namespace: String,
+}

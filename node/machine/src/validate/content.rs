@@ -6,16 +6,17 @@ use prost::Message as _;
 use quorate_terms::pattern;
 
 use crate::limits::{
-    BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, HEADER_BYTES_MAX, HEADERS_MAX,
-    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, PRIORITY_MAX, SUBJECT_BYTES_MAX, TTL_MS_MAX,
+    BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX, HEADERS_MAX,
+    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, OWN_HEADER_BYTES_MAX, PRIORITY_MAX, SCHEDULE_HEADERS,
+    SUBJECT_BYTES_MAX, TTL_MS_MAX,
 };
-use crate::message::{Message, attributes};
+use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
 
 /// A message that is not longer has so few fields that taking it apart costs little, whatever they are.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
-/// Fields of a message besides its headers.
-const FIELDS_MAX: usize = 16;
+/// Fields of a message besides the headers that count.
+const FIELDS_MAX: usize = 16 + FORWARD_HEADERS.len() + SCHEDULE_HEADERS.len();
 
 /// Takes in a message as it was encoded by its producer: whether it can be read, and keeps to the limits.
 /// Returns its attributes. Asked once, when a publish is admitted: the machine takes encoded messages as they
@@ -70,9 +71,7 @@ fn check(message: &Message) -> Result<(), Refusal> {
     pattern::check_subject(&message.subject)
         .map_err(|problem| Refusal::Invalid { field: "subject", problem: problem.into() })?;
     Refusal::unless_at_most("content_type", message.content_type.len(), CONTENT_TYPE_BYTES_MAX, "bytes")?;
-    Refusal::unless_at_most("headers", message.headers.len(), HEADERS_MAX, "headers")?;
-    let header_bytes = message.headers.iter().map(|header| header.name.len() + header.value.len()).sum();
-    Refusal::unless_at_most("headers", header_bytes, HEADER_BYTES_MAX, "bytes including names")?;
+    check_headers(&message.headers)?;
     Refusal::unless_at_most("body", message.body.len(), BODY_BYTES_MAX, "bytes")?;
     Refusal::unless_at_most("delay_ms", message.delay_ms, DELAY_MS_MAX, "ms")?;
     Refusal::unless_at_most("ttl_ms", message.ttl_ms, TTL_MS_MAX, "ms")?;
@@ -84,11 +83,36 @@ fn check(message: &Message) -> Result<(), Refusal> {
     Ok(())
 }
 
+fn check_headers(headers: &[Header]) -> Result<(), Refusal> {
+    let size = |header: &Header| header.name.len() + header.value.len();
+    let (mut count, mut bytes) = (headers.len(), headers.iter().map(size).sum::<usize>());
+    if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
+        for name in FORWARD_HEADERS.iter().chain(&SCHEDULE_HEADERS) {
+            let own = headers.iter().find(|one| one.name == *name && one.value.len() <= OWN_HEADER_BYTES_MAX);
+            (count, bytes) = own.map_or((count, bytes), |own| (count - 1, bytes - size(own)));
+        }
+    }
+    Refusal::unless_at_most("headers", count, HEADERS_MAX, "headers")?;
+    Refusal::unless_at_most("headers", bytes, HEADER_BYTES_MAX, "bytes including names")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Header, PRIORITISED};
+    use crate::message::PRIORITISED;
     use crate::reply::Problem;
+
+    #[test]
+    fn the_headers_that_the_cluster_adds_do_not_count_but_only_once() {
+        let header = |name: &str| Header { name: name.into(), value: "v".into() };
+        let mut headers = vec![header("h"); HEADERS_MAX];
+        headers.extend(FORWARD_HEADERS.into_iter().chain(SCHEDULE_HEADERS).map(header));
+        let body = Bytes::from(vec![0; UNCOUNTED_BYTES_MAX]);
+        let mut message = Message { headers, body, ..Message::default() };
+        assert_eq!(admit(&message.encode_to_vec().into(), || 0), Ok(0));
+        message.headers.push(header(FORWARD_HEADERS[0]));
+        assert!(admit(&message.encode_to_vec().into(), || 0).is_err());
+    }
 
     #[test]
     fn headers_are_counted_before_they_are_taken_apart() {

@@ -10,11 +10,11 @@ use crate::command::{ApiToken, Grant, Permission, PutUser, Resource};
 use crate::limits::{
     GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, TOKEN_HASH_BYTES, TOKENS_MAX, USER_BYTES_MAX,
 };
-use crate::names::Name;
+use crate::names::{Name, UserName};
 use crate::reply::Refusal;
 
 pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
-    Name::of("name", &command.name)?;
+    UserName::of(&command.name)?;
     let Some(user) = &command.user else { return Ok(()) };
     at_most("user", user.encoded_len() as u64, USER_BYTES_MAX as u64, "bytes")?;
     at_most(

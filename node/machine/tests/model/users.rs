@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use quorate_machine::command::{ApiToken, Grant, Op, Permission, PutUser, Resource, User};
 use quorate_model::naive::Naive;
 
-const NAMES: [&str; 3] = ["ada", "ben", "cleo"];
+const NAMES: [&str; 3] = ["ada", "ben", "auth0|7 c"];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Putting {
@@ -82,7 +82,7 @@ fn spoil(user: &mut User, how: usize) {
 impl Putting {
     pub fn resolve(self, naive: &Naive) -> Op {
         let Self { name, shape, stale, spoilt } = self;
-        let name = if spoilt == Some(0) && stale { "a b" } else { NAMES[name] }.to_owned();
+        let name = if spoilt == Some(0) && stale { "a b " } else { NAMES[name] }.to_owned();
         let known = naive.users.get(&name).map_or(0, |known| known.revision);
         let mut user = shape.map(shaped);
         if let (Some(user), Some(how)) = (&mut user, spoilt) {

@@ -91,11 +91,12 @@ fn what_a_version_has_is_written_down() {
         .map(|field| with_released_names(&field))
         .collect();
     let written: String = found.iter().map(|field| format!("{field}\n")).collect();
-    let path = at(&format!("tests/golden/v{FORMAT_VERSION}.fields"));
-    if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
-        std::fs::write(&path, &written).expect("the file can be written");
+    let kept = crate::common::golden(&format!("v{FORMAT_VERSION}.fields"), &written);
+    for version in 1..FORMAT_VERSION {
+        let earlier = crate::common::golden(&format!("v{version}.fields"), "");
+        let gone: Vec<&str> = earlier.lines().filter(|field| !found.contains(*field)).collect();
+        assert!(gone.is_empty(), "version {version} has these: {gone:#?}");
     }
-    let kept = std::fs::read_to_string(&path).expect("the golden file is there");
     assert_eq!(
         written, kept,
         "left: what there is; right: what version {FORMAT_VERSION} has. Once that version was released, what is new needs the next one"

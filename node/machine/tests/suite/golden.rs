@@ -1,11 +1,9 @@
 //! The formats are frozen: what version 1 wrote must mean the same for ever. A change here is a new format
-//! version, not a new golden file. `QUORATE_GOLDEN=write` writes the files of a version that was never
-//! released.
+//! version, not a new golden file. `QUORATE_GOLDEN=write` writes only the files that do not exist yet.
 
 use std::fmt::Write;
-use std::path::PathBuf;
 
-use crate::common::{Got, attach, holder, publish, range};
+use crate::common::{Got, attach, golden, holder, publish, range};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -34,7 +32,7 @@ fn unhex(text: &str) -> Bytes {
 
 #[test]
 fn the_entries_have_every_verb() {
-    let batches = entries().into_iter().map(|entry| Batch::decode(entry).expect("an entry"));
+    let batches = entries(FORMAT_VERSION).into_iter().map(|entry| Batch::decode(entry).expect("an entry"));
     let verbs = batches.flat_map(|batch| batch.commands).filter_map(|command| command.op);
     crate::common::op_names::assert_every(
         verbs,
@@ -56,7 +54,8 @@ fn open(session: &str) -> Op {
 }
 
 /// Entries that leave a row in every table.
-fn entries() -> Vec<Bytes> {
+fn entries(version: u32) -> Vec<Bytes> {
+    let batch = |time_ms, commands| Batch { format_version: version, time_ms, commands }.encode();
     let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
     let at = |position| Got { position, token: position, ..got };
     let settle = Op::Settle(Settle {
@@ -103,14 +102,10 @@ fn entries() -> Vec<Bytes> {
         (1_010, vec![transacted(), taken()]),
         (1_011, model_retained()),
         (1_012, [vec![user()], namespaces()].concat()),
-        (
-            1_013,
-            [model_retained_later(), vec![Op::RaiseVersion(RaiseVersion { to: FORMAT_VERSION })]].concat(),
-        ),
+        (1_013, [model_retained_later(), vec![Op::RaiseVersion(RaiseVersion { to: version })]].concat()),
     ];
-    let encode = |(time_ms, verbs): (u64, Vec<Op>)| {
-        Batch::new(time_ms, verbs.into_iter().map(Command::from).collect()).encode()
-    };
+    let encode =
+        |(time_ms, verbs): (u64, Vec<Op>)| batch(time_ms, verbs.into_iter().map(Command::from).collect());
     let mut entries = batches.map(encode).to_vec();
     let caller = Some(Caller { user: 1, revision: 1 });
     let asked = Command {
@@ -120,10 +115,11 @@ fn entries() -> Vec<Bytes> {
     let by = Some(Actor { user: "ada".into(), token: "ci".into() });
     let note = RecordAudit { act: Act::RemoveMember.into(), subject: "n9".into(), done: true };
     let noted = Command { by, ..Command::from(Op::RecordAudit(note)) };
-    entries.push(Batch::new(1_014, vec![asked, noted]).encode());
+    entries.push(batch(1_014, vec![asked, noted]));
     let begun = Op::BeginEpoch(BeginEpoch { numbers_from: 1_000 });
     let after = Op::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
-    entries.push(Batch::new(1_015, vec![begun.into(), after.into()]).encode());
+    entries.push(batch(1_015, vec![begun.into(), after.into()]));
+    entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
     entries
 }
 
@@ -403,35 +399,43 @@ fn publish_all(queue: &str, messages: &[Message]) -> Op {
     Op::Publish(Publish { queue: queue.into(), lengths, messages: packed, attributes, ..Publish::default() })
 }
 
-fn golden(name: &str, written: &str) -> String {
-    let file = format!("tests/golden/v{FORMAT_VERSION}.{name}");
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(file);
-    if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
-        std::fs::create_dir_all(path.parent().expect("it has one")).expect("the directory can be made");
-        std::fs::write(&path, written).expect("the file can be written");
-    }
-    std::fs::read_to_string(&path).expect("the golden file is there")
-}
-
 #[test]
 fn entries_and_the_rows_they_make_are_as_before() {
-    let written: String = entries().iter().map(|entry| hex(entry) + "\n").collect();
-    let kept = golden("entries", &written);
-    assert_eq!(kept, written);
-    let mut store = MemoryStore::new();
-    for line in kept.lines() {
-        let applied = apply(&mut store, &unhex(line)).expect("memory works");
-        assert!(applied.replies.iter().all(Result::is_ok), "{:?}", applied.replies);
-        let refused = applied
-            .replies
-            .iter()
-            .any(|reply| matches!(reply, Ok(Reply::Settled(settled)) if !settled.refused.is_empty()));
-        assert!(!refused, "{:?}", applied.replies);
-        check::check(&store).expect("the state is sound");
+    for version in 1..=FORMAT_VERSION {
+        let written: String = entries(version).iter().map(|entry| hex(entry) + "\n").collect();
+        assert_eq!(golden(&format!("v{version}.entries"), &written), written);
+        let mut store = MemoryStore::new();
+        for line in written.lines() {
+            let applied = apply(&mut store, &unhex(line)).expect("memory works");
+            assert!(applied.replies.iter().all(Result::is_ok), "{:?}", applied.replies);
+            let refused = applied
+                .replies
+                .iter()
+                .any(|reply| matches!(reply, Ok(Reply::Settled(settled)) if !settled.refused.is_empty()));
+            assert!(!refused, "{:?}", applied.replies);
+            check::check(&store).expect("the state is sound");
+        }
+        let rows: String =
+            store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
+        assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
+        let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
+        assert_eq!(tables, (1..=43 + u8::from(version >= 2)).collect(), "a row in every table");
+        assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
     }
-    let rows: String = store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
-    assert_eq!(golden("rows", &rows), rows);
-    let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
-    assert_eq!(tables, (1..=43).collect(), "a row in every table");
-    assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
+}
+
+/// The golden rows of release `1b0962f`, which has one in each of its tables.
+#[test]
+fn the_rows_of_the_release_with_its_log_in_lmdb_are_upgraded() {
+    let row = |line: &str| line.split_once(' ').map(|(key, value)| (unhex(key).to_vec(), unhex(value)));
+    let mut store: MemoryStore = include_str!("../golden/lmdb.rows").lines().filter_map(row).collect();
+    assert!(check::check(&store).is_err());
+    quorate_machine::legacy::upgrade(&mut store).expect("they can be read");
+    check::check(&store).expect("the state is sound");
+    let stat = read::stat(&store, "default", "strict", "").expect("the queue is there");
+    assert_eq!((stat.leased, stat.consumers), (1, 1));
+    for time_ms in [2_000, 10_000, 1_000_000, 2_000_000] {
+        apply(&mut store, &Batch::new(time_ms, vec![Op::Tick(Tick {}).into()]).encode()).expect("a tick");
+        check::check(&store).expect("the state stays sound");
+    }
 }

@@ -20,6 +20,7 @@ mod golden;
 mod hostile;
 mod keyed_order;
 mod namespaces;
+mod owners;
 mod parked;
 mod retain;
 mod settle;

@@ -1,7 +1,7 @@
 //! Row keys for users, namespaces, traces and forwarding.
 
 use super::{Key, QueueId, SubId};
-use crate::names::Name;
+use crate::names::{Name, UserName};
 use crate::tables::Table;
 
 /// How many users there are.
@@ -14,7 +14,7 @@ pub(crate) fn namespaces() -> Key {
     Key::table(Table::Meta).u8(6)
 }
 
-pub(crate) fn user(name: Name<'_>) -> Key {
+pub(crate) fn user(name: UserName<'_>) -> Key {
     Key::table(Table::User).raw(name.as_str().as_bytes())
 }
 
@@ -95,4 +95,9 @@ pub(crate) fn garbage_bodies(id: QueueId) -> Key {
 /// Every [`garbage_body`].
 pub(crate) fn all_garbage_bodies() -> Key {
     Key::table(Table::Garbage).u8(15)
+}
+
+/// The forward rules of a namespace.
+pub(crate) fn forwards(namespace: u32) -> Key {
+    Key::table(Table::Forward).u32(namespace)
 }

@@ -58,7 +58,7 @@ pub(crate) fn deadline_producer(time_ms: u64, producer: u64) -> Key {
 
 /// Time and kind of a key of [`Table::Deadline`]; no kind if it is not known.
 pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
-    let short = || StoreError("a deadline key is too short".into());
+    let short = || StoreError("a key in the timer index is too short".into());
     let time = key.get(1..9).and_then(|time| time.try_into().ok()).ok_or_else(short)?;
     let due = match *key.get(9).ok_or_else(short)? {
         1 => Some(Due::Lease),
@@ -81,7 +81,7 @@ pub(crate) fn deadline_kv(time_ms: u64, namespace: u32, key: KvKey<'_>) -> Key {
 
 /// Namespace and key that a [`deadline_kv`] is about.
 pub(crate) fn of_deadline_kv(row: &[u8]) -> Result<(u32, String), StoreError> {
-    let unreadable = || StoreError("cannot decode the deadline of a KV key".into());
+    let unreadable = || StoreError("cannot decode the expiry timer of a KV key".into());
     let (namespace, key) = row.get(10..).and_then(<[u8]>::split_first_chunk).ok_or_else(unreadable)?;
     let key = String::from_utf8(key.to_vec()).map_err(|_| unreadable())?;
     Ok((u32::from_be_bytes(*namespace), key))

@@ -44,6 +44,15 @@ pub struct World {
     pub rows_max: Option<u64>,
 }
 
+/// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written first.
+pub fn golden(name: &str, written: &str) -> String {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
+    if !path.exists() && std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
+        std::fs::write(&path, written).expect("the file can be written");
+    }
+    std::fs::read_to_string(&path).expect("the golden file is there")
+}
+
 /// What names a holder of a producer session.
 pub fn holder(by: u8) -> Bytes {
     Bytes::from(vec![by; 16])

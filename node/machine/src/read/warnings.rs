@@ -1,0 +1,99 @@
+//! Finds a queue's forward rules and routes that do not work as they are set.
+
+use std::collections::BTreeSet;
+
+use super::error::ReadError;
+use crate::command::{Permission, Subject};
+use crate::limits::PEEK_ROWS_MAX;
+use crate::names::Name;
+use crate::owner::Owners;
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, Forwarding};
+use crate::tables::{Key, QueueId, Table, key};
+use crate::{lookup, routes};
+
+/// A forward rule, by its subscription and target queue, or a route, and what is wrong with it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Warning {
+    /// The target does not exist.
+    NoTarget(String, String),
+    /// The rule's owner was deleted, or lacks a permission for it.
+    RuleStopped(String, String),
+    /// Rules lead from the target back to this queue, where a copy is not forwarded again.
+    Cycle(String, String),
+    /// The route's owner was deleted, or may not consume all its subjects.
+    RouteStopped(String),
+}
+
+/// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
+pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<Warning>, ReadError> {
+    let id = lookup::queue(store, namespace, queue)?;
+    let (mut found, mut owners, mut left) = (BTreeSet::new(), Owners::default(), PEEK_ROWS_MAX);
+    for rule in rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
+        for to in rule.rules.queues().collect::<BTreeSet<_>>() {
+            let names = (rule.subscription.clone(), to.to_owned());
+            if find(store, id.namespace, to)?.is_none() {
+                found.insert(Warning::NoTarget(names.0, names.1));
+            } else if !owners.may_forward(store, rule.owner.as_ref(), (queue, to))? {
+                found.insert(Warning::RuleStopped(names.0, names.1));
+            } else if leads_to(store, id.namespace, (to, queue), &mut left)? {
+                found.insert(Warning::Cycle(names.0, names.1));
+            }
+        }
+    }
+    let owner = routes::owner_of(store, id)?;
+    for route in routes::of(store, id)? {
+        if !owners.may(store, owner.as_ref(), Permission::Consume, Subject::Subjects(&route))? {
+            found.insert(Warning::RouteStopped(route));
+        }
+    }
+    Ok(found.into_iter().collect())
+}
+
+/// The queues that forward to this one, among the first [`PEEK_ROWS_MAX`] rules of its namespace.
+pub fn forwarded_from(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<String>, ReadError> {
+    let namespace = lookup::namespace(store, namespace)?;
+    let mut found = BTreeSet::new();
+    for rule in rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
+        // The rules of a deleted queue stay until they are swept.
+        if rule.rules.queues().any(|to| to == queue) && find(store, namespace, &rule.queue)?.is_some() {
+            found.insert(rule.queue);
+        }
+    }
+    Ok(found.into_iter().collect())
+}
+
+fn leads_to(
+    store: &impl Read,
+    namespace: u32,
+    (from, goal): (&str, &str),
+    left: &mut usize,
+) -> Result<bool, StoreError> {
+    let (mut seen, mut next) = (BTreeSet::new(), vec![from.to_owned()]);
+    while let Some(queue) = next.pop().filter(|_| *left > 0) {
+        let Some(id) = find(store, namespace, &queue)? else { continue };
+        for rule in rules(store, &key::of_queue(Table::Forward, id), left)? {
+            next.extend(rule.rules.queues().map(str::to_owned).filter(|to| seen.insert(to.clone())));
+        }
+        if seen.contains(goal) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn find(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+    let queue = row::get_u64(store, &key::queue_name(namespace, Name::stored(name)?))?;
+    Ok(queue.map(|queue| QueueId { namespace, queue }))
+}
+
+fn rules(store: &impl Read, all: &Key, left: &mut usize) -> Result<Vec<Forwarding>, StoreError> {
+    let (mut found, mut from) = (Vec::new(), all.clone());
+    while *left > 0
+        && let Some((key, value)) = store.first(&from, &all.end())?
+    {
+        found.push(row::decode(&key, value)?);
+        (from, *left) = (Key::read(&key)?.next(), *left - 1);
+    }
+    Ok(found)
+}

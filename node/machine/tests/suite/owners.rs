@@ -1,0 +1,214 @@
+//! What version 2 changes, on the machine and the model in lockstep. Entries of version 1 keep their meaning.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{
+    Act, Actor, Batch, Caller, Command, Condition, CreateQueue, Forward, Grant, OnFull, Op, Permission,
+    Publish, PublishTo, Put, PutUser, QueueSettings, Require, RequireVersion, Resource, Transact, UpdateSub,
+    User,
+};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::read::{self, Warning};
+use quorate_machine::reply::{Outcome, Refusal};
+use quorate_machine::{MemoryStore, apply, check};
+use quorate_model::compare;
+use quorate_model::naive::Naive;
+
+/// The second user. The first is the administrator.
+const BEN: &str = "system:serviceaccount:shop:ben";
+
+struct Both {
+    store: MemoryStore,
+    naive: Naive,
+    version: u32,
+}
+
+impl Both {
+    fn new(version: u32) -> Self {
+        let mut both = Self { store: MemoryStore::new(), naive: Naive::default(), version };
+        let grants = vec![Grant { namespace: "*".into(), ..grant(Permission::Admin, "*") }];
+        let user = Some(User { password: "$".into(), grants, ..User::default() });
+        both.run(Op::PutUser(PutUser { name: "ada".into(), revision: 0, user })).expect("the first user");
+        both
+    }
+
+    fn run(&mut self, command: impl Into<Command>) -> Outcome {
+        let batch = Batch { format_version: self.version, time_ms: 1_000, commands: vec![command.into()] };
+        let applied = apply(&mut self.store, &batch.encode()).expect("memory works");
+        let expected = self.naive.follow(&batch, &applied.steps);
+        compare::answers(&applied, &expected, &self.naive).expect("the model answers the same");
+        compare::note_sweeps(&self.store, &mut self.naive).expect("memory works");
+        compare::reads(&self.store, &self.naive).expect("the model has the same");
+        check::check(&self.store).expect("the state is sound");
+        applied.replies[0].clone()
+    }
+
+    fn revision(&self) -> u64 {
+        self.naive.users.get(BEN).map_or(0, |known| known.revision)
+    }
+
+    /// Replaces the grants of the second user, or deletes it.
+    fn set(&mut self, grants: Option<Vec<Grant>>) {
+        let user = grants.map(|grants| User { grants, ..User::default() });
+        self.run(Op::PutUser(PutUser { name: BEN.into(), revision: self.revision(), user })).expect("a user");
+    }
+
+    fn as_ben(&mut self, op: Op) {
+        let caller = Some(Caller { user: self.naive.users[BEN].id, revision: self.revision() });
+        self.run(Command { caller, ..op.into() }).expect("it is valid");
+    }
+
+    fn stored(&self, queue: &str) -> Vec<Message> {
+        let (found, _) = read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it is there");
+        found.into_iter().map(|one| Message::decode(one.message).expect("a message")).collect()
+    }
+
+    fn warnings(&self, queue: &str) -> Vec<Warning> {
+        read::warnings(&self.store, "default", queue).expect("it is there")
+    }
+}
+
+fn grant(permission: Permission, pattern: &str) -> Grant {
+    Grant {
+        namespace: "default".into(),
+        resource: 0,
+        pattern: pattern.into(),
+        permissions: vec![permission.into()],
+    }
+}
+
+fn plain(name: &str) -> CreateQueue {
+    CreateQueue { name: name.into(), ..CreateQueue::default() }
+}
+
+fn dropped_to(queue: &str) -> Forward {
+    Forward { dropped: queue.into(), ..Forward::default() }
+}
+
+/// A queue that holds one message, and forwards the one before.
+fn ring(name: &str, to: &str) -> CreateQueue {
+    let queue =
+        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
+    CreateQueue { queue, forward: dropped_to(to), ..plain(name) }
+}
+
+fn publish(queue: &str, headers: &[(&str, &'static str)]) -> Op {
+    let headers = headers.iter().map(|(name, value)| Header { name: (*name).into(), value: (*value).into() });
+    let message = Message { subject: "pay.eu".into(), headers: headers.collect(), ..Message::default() };
+    let (lengths, messages) = Publish::pack(&[message.encode_to_vec()]);
+    let publish = vec![PublishTo { queue: queue.into(), lengths, messages, attributes: 0 }];
+    Op::Transact(Transact { publish, ..Transact::default() })
+}
+
+fn schedule(version: u64, delete: bool) -> Command {
+    let key = "$schedule/nightly".to_owned();
+    let require =
+        vec![Require { condition: Some(Condition::Version(RequireVersion { key: key.clone(), version })) }];
+    let put = vec![Put { key, delete, value: Bytes::new(), ttl_ms: 0 }];
+    let by = Some(Actor { user: "ada".into(), token: String::new() });
+    Command { by, ..Op::Transact(Transact { require, put, ..Transact::default() }).into() }
+}
+
+/// For the golden files, whose first user is an administrator.
+pub fn everything_new() -> Vec<Command> {
+    let tap = Op::CreateQueue(CreateQueue { routes: vec!["pay.*".into()], ..ring("tap", "copies") });
+    let owned = Command { caller: Some(Caller { user: 1, revision: 1 }), ..tap.into() };
+    let message = || publish("", &[("forwarded-for", "shop"), ("forwarded-through", "copies")]).into();
+    let user = Op::PutUser(PutUser { name: BEN.into(), revision: 0, user: Some(User::default()) });
+    vec![
+        Op::CreateQueue(plain("copies")).into(),
+        owned,
+        message(),
+        message(),
+        user.into(),
+        schedule(0, false),
+    ]
+}
+
+#[test]
+fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
+    for (version, expected) in [(1, [1, 2, 3, 4, 5, 6]), (2, [1, 1, 1, 2, 2, 2])] {
+        let mut both = Both::new(version);
+        let [peek, consume] = [Permission::Peek, Permission::Consume].map(|one| grant(one, "sec*"));
+        let write = grant(Permission::Publish, "mine");
+        both.set(Some(Vec::new()));
+        both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
+        both.as_ben(Op::CreateQueue(ring("secret", "mine")));
+        both.run(publish("secret", &[])).expect("the first");
+        let all = Some(vec![peek.clone(), write.clone()]);
+        // The last is another user of the same name.
+        let steps =
+            [all.clone(), Some(vec![write.clone()]), Some(vec![peek]), Some(vec![consume, write]), None, all];
+        let copies = steps.map(|grants| {
+            both.set(grants);
+            both.run(publish("secret", &[])).expect("it drops the one before");
+            both.stored("mine").len()
+        });
+        assert_eq!(copies, expected, "version {version}");
+        let stopped = (version == 2).then(|| Warning::RuleStopped("default".into(), "mine".into()));
+        assert_eq!(both.warnings("secret"), Vec::from_iter(stopped));
+    }
+}
+
+#[test]
+fn a_route_works_only_while_its_owner_may_consume_the_subject() {
+    for version in [1, 2] {
+        let mut both = Both::new(version);
+        both.set(Some(vec![Grant {
+            resource: Resource::Subject.into(),
+            ..grant(Permission::Consume, "pay.>")
+        }]));
+        both.as_ben(Op::CreateQueue(CreateQueue { routes: vec!["pay.*".into()], ..plain("mine") }));
+        both.run(publish("", &[])).expect("it is routed");
+        both.set(Some(Vec::new()));
+        let refusal = (version == 2).then(|| Refusal::Unroutable("pay.eu".into()));
+        assert_eq!(both.run(publish("", &[])).err(), refusal);
+        assert_eq!(both.warnings("mine").len(), usize::from(version == 2));
+    }
+}
+
+#[test]
+fn a_message_that_a_client_publishes_keeps_its_headers_and_has_no_history() {
+    for version in [1, 2] {
+        let mut both = Both::new(version);
+        both.run(Op::CreateQueue(plain("dead"))).expect("a queue");
+        both.run(Op::CreateQueue(ring("work", "dead"))).expect("a queue");
+        for headers in [&[("forwarded-for", "shop")][..], &[("forwarded-through", "dead")], &[]] {
+            both.run(publish("work", headers)).expect("it is stored");
+        }
+        let copies = both.stored("dead");
+        let is_kept = copies[0].headers.iter().any(|header| header.name == "forwarded-for");
+        assert_eq!((copies.len(), is_kept), if version == 1 { (1, false) } else { (2, true) });
+    }
+}
+
+#[test]
+fn a_cycle_of_rules_is_reported_and_does_not_loop() {
+    let mut both = Both::new(2);
+    both.run(Op::CreateQueue(ring("a", ""))).expect("a queue");
+    both.run(Op::CreateQueue(ring("b", "a"))).expect("a queue");
+    assert_eq!(both.warnings("b"), []);
+    both.run(Op::UpdateSub(UpdateSub {
+        queue: "a".into(),
+        forward: dropped_to("b"),
+        ..UpdateSub::default()
+    }))
+    .expect("a rule");
+    assert_eq!(both.warnings("b"), [Warning::Cycle("default".into(), "a".into())]);
+    assert_eq!(read::forwarded_from(&both.store, "default", "a").expect("it is there"), ["b"]);
+    (0..3).for_each(|_| drop(both.run(publish("a", &[]))));
+    assert_eq!(read::stat(&both.store, "default", "b", "").expect("it is there").counts.not_forwarded, 1);
+}
+
+#[test]
+fn changes_of_a_schedule_are_audited() {
+    let mut both = Both::new(2);
+    for (version, delete) in [(0, false), (1, false), (2, true)] {
+        both.run(schedule(version, delete)).expect("it has that version");
+    }
+    let acts: Vec<_> = both.naive.acts.iter().map(|one| (one.act(), one.subject.as_str())).collect();
+    assert_eq!(
+        acts,
+        [Act::CreateSchedule, Act::UpdateSchedule, Act::DeleteSchedule].map(|act| (act, "nightly"))
+    );
+}
