@@ -1,10 +1,13 @@
-//! Offline operations on a stopped node's data directory: inspect, recover, and restore from a backup.
+//! Offline operations on a stopped node's data directory: inspect, recover, restore from a backup, and
+//! convert from an earlier format.
 
+mod convert;
 mod recover;
 mod replay;
 mod restore;
 mod stopped;
 
+pub use convert::convert;
 pub use recover::recover;
 pub(crate) use restore::restore_into;
 pub use restore::{Later, Restored, Until, restore};

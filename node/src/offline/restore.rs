@@ -5,8 +5,8 @@
 //! so nodes of the old cluster cannot be mistaken for members.
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use futures::{Stream, StreamExt as _};
 use quorate_machine::command::{Act, Batch, RecordAudit};
 use quorate_raft::types::Peer;
 use quorate_raft::{Survivor, go_on_alone, hex, membership_of};
@@ -85,18 +85,7 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        dir.begin_restore(Identity {
-            format_version: FORMAT,
-            cluster_id: parts.random.id(),
-            node_id: NODE_ID,
-            name: config.name.clone(),
-            incarnation,
-            joined_at: 0,
-            voted: false,
-        })?;
-        let node = Stopped::open(dir, config, parts).await?;
-        // Nobody makes room for a restore: it fails instead.
-        node.stop_waiting_for_space();
+        let node = begin(dir, incarnation, config, parts).await?;
         let done = fill(&node, parts, backup, later).await;
         node.close().await;
         let restored = done?;
@@ -105,32 +94,68 @@ pub(crate) fn restore_into<'a>(
     })
 }
 
+/// Makes a new directory that of a new cluster's first node. No node starts in it before
+/// [`DataDir::restored`].
+pub(super) async fn begin(
+    dir: &DataDir,
+    incarnation: [u8; 16],
+    config: &Config,
+    parts: &Components,
+) -> Result<Stopped, StartError> {
+    dir.begin_restore(Identity {
+        format_version: FORMAT,
+        cluster_id: parts.random.id(),
+        node_id: NODE_ID,
+        name: config.name.clone(),
+        incarnation,
+        joined_at: 0,
+        voted: false,
+    })?;
+    let node = Stopped::open(dir, config, parts).await?;
+    // Nobody makes room for a restore: it fails instead.
+    node.stop_waiting_for_space();
+    Ok(node)
+}
+
+/// Without addresses: a member writes them down when it starts.
+fn peer_of(node: &Stopped, parts: &Components) -> Peer {
+    let Identity { name, incarnation, .. } = node.identity.clone();
+    Peer { name, incarnation, versions: parts.versions, ..Peer::default() }
+}
+
 async fn fill(
     node: &Stopped,
     parts: &Components,
     backup: BackupBytes,
     later: Option<Later<'_>>,
 ) -> Result<Restored, StartError> {
-    let Identity { name, incarnation, .. } = node.identity.clone();
-    // Without addresses: a member writes them down when it starts.
-    let peer = Peer { name, incarnation, versions: parts.versions, ..Peer::default() };
-    let backup = install(node, &peer, backup, later).await?;
+    let backup = install(node, parts, backup, later).await?;
     let head = &backup.head;
     let (index, time_ms) = match later {
         Some(later) => later.apply(node, head, parts).await?,
         None => (head.last.index, head.time_ms),
     };
-    let subject = format!("{}:{index}", hex(&head.cluster_id));
+    finish(node, parts, backup, (index, time_ms)).await
+}
+
+/// Makes the node the only member of its cluster. It has the former cluster's entries up to `index`.
+pub(super) async fn finish(
+    node: &Stopped,
+    parts: &Components,
+    backup: Summary,
+    (index, time_ms): (u64, u64),
+) -> Result<Restored, StartError> {
+    let (subject, peer) = (format!("{}:{index}", hex(&backup.head.cluster_id)), peer_of(node, parts));
     let note = RecordAudit { act: Act::RestoreCluster.into(), subject, done: true };
     go_on_alone(&node.log, &node.state, Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms() })
         .await?;
     Ok(Restored { identity: node.identity.clone(), backup, index, time_ms })
 }
 
-async fn install(
+pub(super) async fn install(
     node: &Stopped,
-    peer: &Peer,
-    mut backup: BackupBytes,
+    parts: &Components,
+    mut backup: impl Stream<Item = Result<Bytes, String>> + Unpin,
     later: Option<Later<'_>>,
 ) -> Result<Summary, StartError> {
     let (mut reader, mut installer) = (Reader::default(), None);
@@ -151,7 +176,11 @@ async fn install(
     }
     let summary = reader.finish()?;
     let (installer, last) = (installer.expect("a whole backup has a head"), summary.head.last);
-    installer.end(summary.rows).await?.install(last, membership_of(NODE_ID, peer.clone(), last)?).await?;
+    installer
+        .end(summary.rows)
+        .await?
+        .install(last, membership_of(NODE_ID, peer_of(node, parts), last)?)
+        .await?;
     node.state.stop_waiting_for_space();
     node.log.purge(last)?;
     Ok(summary)

@@ -15,8 +15,8 @@ use crate::identity::{self, Identity, sync_dir};
 use crate::owner::OWNER_FILE;
 use crate::preflight;
 
-const LOCK: &str = "LOCK";
-const LOG: &str = "log";
+pub(crate) const LOCK: &str = "LOCK";
+pub(crate) const LOG: &str = "log";
 const STATE: &str = "state-";
 const ASIDE: &str = "aside-";
 /// Says why the node must not go on with this directory.
@@ -131,6 +131,9 @@ impl DataDir {
     }
 
     fn load(path: PathBuf, lock: File) -> Result<DataDir, Error> {
+        if crate::legacy::is_legacy(&path) {
+            return Err(Error::NeedsConversion { path });
+        }
         let identity = identity::load(&path)?;
         let environments = environments(&path)?;
         match &identity {

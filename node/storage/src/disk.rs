@@ -44,11 +44,15 @@ pub struct Volume {
     pub writes_in_place: bool,
     /// It is a tmpfs: a sync saves nothing from a loss of power.
     pub is_in_memory: bool,
+    /// It is a network file system, on which LMDB's memory map and locks are not safe.
+    pub is_remote: bool,
 }
 
 /// File systems that write elsewhere: btrfs, ZFS, bcachefs.
 const COPY_ON_WRITE: [u64; 3] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E];
 const TMPFS: u64 = 0x0102_1994;
+/// NFS, SMB, SMB2, CIFS, CephFS.
+const REMOTE: [u64; 5] = [0x6969, 0x517B, 0xFE53_4D42, 0xFF53_4D42, 0x00C3_6400];
 
 fn ask(path: &Path) -> rustix::io::Result<Volume> {
     let stat = rustix::fs::statvfs(path)?;
@@ -59,6 +63,7 @@ fn ask(path: &Path) -> rustix::io::Result<Volume> {
         is_read_only: stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
         writes_in_place: !COPY_ON_WRITE.contains(&magic),
         is_in_memory: magic == TMPFS,
+        is_remote: REMOTE.contains(&magic),
     })
 }
 
@@ -84,12 +89,12 @@ impl Running {
                 // short.
                 let _ = ended.await;
                 if thread.join().is_err() {
-                    tracing::error!("a disk actor panicked");
+                    tracing::error!("a disk I/O task panicked");
                 }
             }
             Kind::Task(task) => {
                 if let Err(error) = task.await {
-                    tracing::error!(%error, "a disk actor did not shut down cleanly");
+                    tracing::error!(%error, "a disk I/O task did not shut down cleanly");
                 }
             }
             Kind::None => {}
@@ -111,7 +116,7 @@ impl DiskRunner for Threads {
         match thread::Builder::new().name(name.to_owned()).spawn(work) {
             Ok(thread) => Running(Kind::Thread { ended, thread }),
             Err(error) => {
-                tracing::error!(%error, name, "failed to start a thread for a disk actor");
+                tracing::error!(%error, name, "failed to start a disk I/O thread");
                 Running(Kind::None)
             }
         }

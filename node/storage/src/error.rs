@@ -133,6 +133,24 @@ pub enum Error {
         /// What does not fit.
         what: String,
     },
+    /// A backup has to be decompressed before it is read.
+    #[error(
+        "the backup is compressed with {program}: decompress it, or pipe `{program} -dc FILE` and give - as the path"
+    )]
+    PackedBackup {
+        /// The program that wrote it.
+        program: &'static str,
+    },
+    /// The directory has the format of release `1b0962f`.
+    #[error(
+        "{} was written by an earlier release that kept its log in LMDB. Nothing is lost: stop all nodes and \
+         convert the data with `quorate cluster convert` (see docs/operations/upgrades.md)",
+        .path.display()
+    )]
+    NeedsConversion {
+        /// The directory.
+        path: PathBuf,
+    },
     /// A backup was to become this directory, and did not.
     #[error("a restore into {} did not finish: run it again, or empty the directory", .path.display())]
     HalfRestored {

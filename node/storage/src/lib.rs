@@ -36,6 +36,7 @@ mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod identity;
+pub mod legacy;
 pub mod log;
 mod map;
 mod owner;

@@ -36,7 +36,7 @@ pub struct Head {
 }
 
 impl Head {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_u16_le(FORMAT);
         out.put_slice(&self.cluster_id);

@@ -12,7 +12,7 @@
 //! the state machine maintains it entry by entry, so it also detects rows that the disk lost before the
 //! backup.
 
-mod frame;
+pub(crate) mod frame;
 mod head;
 mod read;
 mod write;

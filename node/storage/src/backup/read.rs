@@ -9,6 +9,10 @@ use super::head::Head;
 use crate::error::Error;
 use crate::state::chunk;
 
+/// The first bytes of compressed files, and the programs that write them.
+const PACKED: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+
 /// A backup that was found whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
@@ -78,7 +82,7 @@ impl Reader {
         };
         if head.digest != self.recount.digest() {
             return Err(Error::bad_backup(
-                "its records do not match their digest: the source node's state is corrupt",
+                "its records do not match their checksum: the source node's state is corrupt",
             ));
         }
         Ok(Summary { head, rows: self.rows, bytes })
@@ -88,7 +92,11 @@ impl Reader {
     fn frame(&mut self) -> Result<Option<Bytes>, Error> {
         if self.offset == 0 {
             if self.pending.iter().zip(MAGIC).any(|(found, wanted)| found != wanted) {
-                return Err(Error::bad_backup("it is not a Quorate backup"));
+                let packed = PACKED.iter().find(|(magic, _)| self.pending.starts_with(magic));
+                return Err(packed.map_or_else(
+                    || Error::bad_backup("it is not a Quorate backup"),
+                    |(_, program)| Error::PackedBackup { program },
+                ));
             }
             if self.pending.len() < MAGIC.len() {
                 return Ok(None);

@@ -66,5 +66,5 @@ fn a_backup_that_is_cut_short_longer_or_altered_in_any_byte_is_refused() {
 #[test]
 fn rows_that_the_machine_did_not_write_are_noticed() {
     let refused = read(&backup(true), 100).unwrap_err().to_string();
-    assert!(refused.contains("do not match their digest"), "{refused}");
+    assert!(refused.contains("do not match their checksum"), "{refused}");
 }

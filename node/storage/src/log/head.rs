@@ -82,7 +82,7 @@ impl Head {
     }
 
     pub fn decode(shard: ShardId, row: &[u8]) -> Result<Head, Error> {
-        let place = || format!("the head of the log of shard {shard}");
+        let place = || format!("the log metadata of shard {shard}");
         let bad = |what: &str| Error::corrupt(place(), what);
         let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
         if row.len() < 12 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {

@@ -166,7 +166,16 @@ fn seed(identity: &Identity) -> u64 {
 /// Logs what the file system of the log at `path` lacks.
 fn report_volume(core: &Core, path: &std::path::Path) {
     let path = path.display();
-    if core.room.look().is_in_memory {
+    let volume = core.room.look();
+    if volume.is_remote {
+        tracing::warn!(%path, "the data is on a network file system, which can corrupt it; use a block device");
+    }
+    if cfg!(not(target_os = "linux")) {
+        tracing::warn!(
+            "only Linux is supported for production: here, a power failure can lose confirmed writes"
+        );
+    }
+    if volume.is_in_memory {
         tracing::warn!(%path, "the log is on tmpfs and will be lost when the machine stops");
     }
     if core.live.read().last().is_some_and(|last| !last.is_direct()) {

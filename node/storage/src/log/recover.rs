@@ -240,7 +240,7 @@ fn check(
     let read = |index: u64| {
         let place = shelf.index.get(index).ok_or_else(|| damaged(shard, index, "it is missing"))?;
         let segment = place.segment.checked_sub(first).and_then(|at| segments.get(at as usize));
-        let segment = segment.ok_or_else(|| damaged(shard, index, "its segment is missing"))?;
+        let segment = segment.ok_or_else(|| damaged(shard, index, "its log segment is missing"))?;
         let value = segment.read(u64::from(place.at), place.bytes as usize)?;
         record::decode(shard, index, &value.into())
     };
@@ -255,14 +255,14 @@ fn check(
     if index.last() != Some(last) || index.get(last.index).map(|place| place.checksum) != Some(head.last_sum)
     {
         let what =
-            format!("the head lists this as the last record, but the log on disk ends at {:?}", index.last());
+            format!("the log metadata says this is the last record, but the log ends at {:?}", index.last());
         return Err(damaged(shard, last.index, what));
     }
     if index.first().map(|(start, _)| start) != Some(head.start) {
         return Err(damaged(shard, head.start, "the first record is missing"));
     }
     if head.purged.is_some_and(|purged| head.start != purged.index + 1) {
-        return Err(damaged(shard, head.start, "the head has an invalid first index"));
+        return Err(damaged(shard, head.start, "the log metadata has an invalid first index"));
     }
     if read(head.start)?.1.prev != head.purged_sum {
         return Err(damaged(shard, head.start, "it does not follow the last purged record"));

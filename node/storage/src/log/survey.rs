@@ -69,7 +69,7 @@ pub(crate) fn survey(dir: &Path, seed: u64) -> Result<Survey, Error> {
         }
         let path = used.segment.path().display().to_string();
         if let Some(other) = survey.used.insert(number, used) {
-            let what = format!("{} has the same position in the log", other.segment.path().display());
+            let what = format!("log segment {} has the same segment number", other.segment.path().display());
             return Err(Error::corrupt(path, what));
         }
     }

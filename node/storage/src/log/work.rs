@@ -66,7 +66,7 @@ impl<'a> Work<'a> {
             let touched = self.touch(shard);
             let (head, index) = (&mut touched.head, record.id.index);
             if head.next().is_some_and(|next| next != index) {
-                let what = format!("it should have followed {:?}", head.last);
+                let what = format!("it does not directly follow the last entry, {:?}", head.last);
                 return Err(damaged(shard.id, index, what));
             }
             if !head.has_records() {

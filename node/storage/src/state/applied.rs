@@ -57,7 +57,7 @@ pub(crate) fn encode(applied: &Applied) -> Vec<u8> {
 }
 
 pub(crate) fn decode(row: &[u8], path: &str) -> Result<Applied, Error> {
-    let place = || format!("the applied record of {path}");
+    let place = || format!("the record of the last applied log entry in {path}");
     let bad = |what: &str| Error::corrupt(place(), what);
     let Some((row, sum)) = row.split_last_chunk::<8>() else { return Err(bad("it is too short")) };
     if row.len() < 6 || &row[..4] != MAGIC || XxHash3_64::oneshot(row).to_le_bytes() != *sum {

@@ -42,7 +42,7 @@ impl Bodies {
             None => self.cached(place.index)?,
         };
         place.of(&payload).ok_or_else(|| {
-            let what = format!("record {} of the log has no {place:?}", place.index);
+            let what = format!("log entry {} has no message body at {place:?}", place.index);
             Error::corrupt(format!("the state of shard {}", self.log.id()), what)
         })
     }
@@ -54,7 +54,7 @@ impl Bodies {
         let record = self.log.read(index, index + 1, u64::MAX)?.pop();
         let payload = record.map(|record| record.payload).ok_or_else(|| {
             let place = format!("the state of shard {}", self.log.id());
-            Error::corrupt(place, format!("it needs record {index}, which is not in the log"))
+            Error::corrupt(place, format!("it needs a message body from missing log entry {index}"))
         })?;
         self.cache.lock().keep(index, payload.clone());
         Ok(payload)

@@ -130,7 +130,10 @@ impl Flusher {
         match self.transact_bring_in(upto) {
             Ok(more) => Ok(more),
             Err(Failure::Full | Failure::DiskFull) => {
-                tracing::warn!(path = %self.core.map().path().display(), "no space to copy log bodies");
+                tracing::warn!(
+                    path = %self.core.map().path().display(),
+                    "no disk space to move message bodies out of the log"
+                );
                 Ok(false)
             }
             Err(failure) => self.recover(failure).await.map(|()| false),
@@ -151,7 +154,10 @@ impl Flusher {
                 let place = match stored {
                     Some(Stored::InLog(place)) if place.index == index => place,
                     _ => {
-                        let what = format!("stale reference from {} to record {index}", key.escape_ascii());
+                        let what = format!(
+                            "record {} has a stale reference to log entry {index}",
+                            key.escape_ascii()
+                        );
                         return Err(Error::corrupt(map.path().display().to_string(), what).into());
                     }
                 };

@@ -99,7 +99,7 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &ShardLog) -> Result<Needed, Err
     let (first, end) = (log.first(), log.last().map_or(0, |id| id.index + 1));
     if needed.from.is_some_and(|from| from < first) || last.is_some_and(|last| last >= end) {
         let what =
-            format!("it references records {:?} to {last:?}, but the log has {first} to {end}", needed.from);
+            format!("it needs log entries {:?} to {last:?}, but the log has {first} to {end}", needed.from);
         return Err(Error::corrupt(map.path().display().to_string(), what));
     }
     Ok(needed)

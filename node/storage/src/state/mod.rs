@@ -8,7 +8,7 @@
 //! A flush starts when the active overlay exceeds its size limit, or on a call to [`State::flush`]. This
 //! module has no timer: the node makes that call about once a second.
 
-mod applied;
+pub(crate) mod applied;
 mod arrive;
 mod bodies;
 pub(crate) mod chunk;
@@ -16,7 +16,7 @@ mod compact;
 mod flush;
 mod fresh;
 mod gaps;
-mod in_log;
+pub(crate) mod in_log;
 mod install;
 mod job;
 mod key;
@@ -24,7 +24,7 @@ mod merge;
 mod options;
 mod overlay;
 mod reader;
-mod row;
+pub(crate) mod row;
 mod scrub;
 mod shared;
 mod snapshot;

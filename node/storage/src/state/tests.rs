@@ -415,7 +415,7 @@ fn a_body_is_written_once_and_leaves_the_log_only_when_it_is_brought_in() {
         gone(&dir.state_path(0, 0)).await;
         shard.truncate_after(Some(id(1, 2))).await.unwrap();
         let error = State::open(&dir, &shard, StateOptions::default(), &runner(false)).err().unwrap();
-        assert!(error.to_string().contains("references records"), "{error}");
+        assert!(error.to_string().contains("needs log entries"), "{error}");
     });
 }
 
