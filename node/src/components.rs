@@ -10,6 +10,7 @@ use quorate_storage::disk::{DiskRunner, Threads};
 
 use crate::backups::{BackupBytes, Schedule};
 use crate::clock::{Clock, SystemClock};
+use crate::edge::issuer::FetchKeys;
 use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
 
@@ -34,6 +35,8 @@ pub struct Components {
     pub versions: Versions,
     /// The backups that the node writes while it leads.
     pub backups: Option<Schedule>,
+    /// Fetches the JWT issuer's keys, if they are at a URL.
+    pub fetch_keys: Option<FetchKeys>,
 }
 
 impl Components {
@@ -49,6 +52,7 @@ impl Components {
             first_backup: None,
             versions: Versions::OWN,
             backups: None,
+            fetch_keys: None,
         }
     }
 }

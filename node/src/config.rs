@@ -9,6 +9,9 @@ use quorate_tls::Identity;
 
 use crate::{service, shards::proposal};
 
+/// Stands for the hash of the first token if its file does not exist. No token has it.
+pub const MISSING_TOKEN: [u8; 32] = [0; 32];
+
 /// Everything that a node is told. What it is made of is in [`crate::Components`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {

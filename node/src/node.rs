@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_machine::read;
 use quorate_proto::peer::v1::AdoptRequest;
 use quorate_raft::peers::{HELLO_TIMEOUT, Me};
 use quorate_raft::service::{Join, LocalNode, PeerApi};
@@ -15,14 +16,13 @@ use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
 use quorate_storage::log::Log;
-use quorate_tls::Connector;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{self, Members};
 use crate::components::Components;
-use crate::config::{Config, Invalid, Tls};
+use crate::config::{Config, Invalid, MISSING_TOKEN, Tls};
 use crate::edge::grpc::Api;
 use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
 use crate::edge::listen::slots::Slots;
@@ -216,10 +216,17 @@ fn say_when_up_to_date(
     let (service, replica) = (started.service.clone(), shard.replica.clone());
     let (transport, stop) = (parts.transport.clone(), started.stop.clone());
     let (dir, pod) = (dir.clone(), config.pod_uid.clone());
+    let is_token_missing = config.first_token == Some(MISSING_TOKEN);
     async move {
         if stop.run_until_cancelled(cluster::caught_up(&me, &replica, &transport)).await.is_some() {
             pod::note(&dir, pod.as_deref());
             service.mark_caught_up();
+            if is_token_missing && read::revision_of(&replica.state().read(), 0).is_ok_and(|it| it == 0) {
+                tracing::error!(
+                    "nobody can log in: the cluster has no users, and the --first-token-file does not exist; \
+                     create the file and restart the node"
+                );
+            }
         }
     }
 }
@@ -271,7 +278,7 @@ async fn listen_and_serve(
         http::serve(
             service.clone(),
             &[&of_clients, &of_peers],
-            config.tls.as_ref().map(secured),
+            config.tls.as_ref().map(|tls| secured(tls, ports)),
             health,
             of_http,
             stop.clone(),
@@ -280,9 +287,9 @@ async fn listen_and_serve(
         listen::serve(quorate_raft::service::router(peer_api.clone()), peers, of_peers, stop.clone()),
     ];
     if let Some((url, fetched)) = to_fetch {
-        let connector = Connector::to_the_web().map_err(refused)?;
-        let web = issuer::Web { transport: Arc::clone(&ports.http), connector };
-        let fetching = issuer::keep(url, web, fetched);
+        let problem = "cannot be a URL in this program; use a file".into();
+        let fetch = parts.fetch_keys.clone().ok_or(Invalid { key: "jwt-keys", problem })?;
+        let fetching = issuer::keep(url, fetch, fetched);
         let stop = stop.clone();
         servers.push(tokio::spawn(async move {
             stop.run_until_cancelled(fetching).await;
@@ -293,8 +300,8 @@ async fn listen_and_serve(
 }
 
 /// What the port for health has to know of certificates.
-fn secured(tls: &Tls) -> http::Secured {
-    http::Secured { certificate: tls.identity.cert.clone(), only_by_token: tls.client_ca.is_some() }
+fn secured(tls: &Tls, ports: &Ports) -> http::Secured {
+    http::Secured { acceptors: ports.acceptors.clone(), only_by_token: tls.client_ca.is_some() }
 }
 
 async fn bind(port: &dyn Transport, addr: &str, what: &'static str) -> Result<Box<dyn Listener>, StartError> {

@@ -29,13 +29,20 @@ pub(crate) struct Ports {
     pub(crate) http: Arc<dyn Transport>,
     /// Reaches the other nodes, too.
     pub(crate) peers: Arc<dyn Transport>,
+    /// Of the three ports; none without TLS.
+    pub(crate) acceptors: Vec<Arc<Acceptor>>,
 }
 
 impl Ports {
     /// The transports that the settings ask for, all on top of one.
     pub(crate) fn new(config: &Config, transport: Arc<dyn Transport>, now_ms: u64) -> Result<Self, Invalid> {
         let Some(tls) = &config.tls else {
-            return Ok(Self { clients: transport.clone(), http: transport.clone(), peers: transport });
+            return Ok(Self {
+                clients: transport.clone(),
+                http: transport.clone(),
+                peers: transport,
+                acceptors: Vec::new(),
+            });
         };
         if names::expires(&tls.identity.cert).is_ok_and(|at| at.saturating_mul(1000) < now_ms) {
             tracing::error!(
@@ -45,27 +52,24 @@ impl Ports {
         }
         let wrong = |key| move |e: quorate_tls::Error| Invalid { key, problem: e.to_string() };
         let cluster = cluster_of(config, tls)?;
-        let of = cluster.clone();
-        let clients = |client_ca, protocol| {
-            let acceptor = Acceptor::for_clients(tls.identity.clone(), client_ca, of.clone(), protocol);
-            let over = transport.clone();
-            Ok::<_, Invalid>(Arc::new(Served {
-                acceptor: Arc::new(acceptor.map_err(wrong("tls-cert"))?),
-                over,
-            }))
-        };
         let (identity, ca) = (&tls.identity, &tls.peer_ca);
+        // Each step adds one file to those before it, so that an error names the right setting.
+        let for_clients =
+            |ca, protocol| Acceptor::for_clients(identity.clone(), ca, cluster.clone(), protocol);
+        let http = for_clients(None, HTTP_1).map_err(wrong("tls-key"))?;
+        let clients = for_clients(tls.client_ca.clone(), HTTP_2).map_err(wrong("tls-client-ca"))?;
+        let peers = Acceptor::for_members(identity.clone(), ca.clone(), cluster.clone());
+        let peers = peers.map_err(wrong("tls-peer-ca"))?;
         let connector = Connector::to_members(identity.clone(), ca.clone(), cluster.clone());
-        let acceptor = Acceptor::for_members(identity.clone(), ca.clone(), cluster);
-        let acceptor = Arc::new(acceptor.map_err(wrong("tls-peer-ca"))?);
+        let connector = Arc::new(connector.map_err(wrong("tls-peer-ca"))?);
+        let acceptors = [clients, http, peers].map(Arc::new);
+        let [clients, http, served] =
+            acceptors.clone().map(|acceptor| Served { acceptor, over: transport.clone() });
         Ok(Self {
-            clients: clients(tls.client_ca.clone(), HTTP_2)?,
-            // A probe has no certificate, and learns how the node is, but no name of a queue.
-            http: clients(None, HTTP_1)?,
-            peers: Arc::new(Mutual {
-                connector: Arc::new(connector.map_err(wrong("tls-peer-ca"))?),
-                served: Served { acceptor, over: transport },
-            }),
+            clients: Arc::new(clients),
+            http: Arc::new(http),
+            peers: Arc::new(Mutual { connector, served }),
+            acceptors: acceptors.to_vec(),
         })
     }
 }

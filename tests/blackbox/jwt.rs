@@ -1,7 +1,7 @@
 //! A token that another service signs stands for the user that it names.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -74,21 +74,15 @@ fn keys_come_from_the_address_of_the_issuer_and_so_do_new_ones() {
         };
         cluster.client(s(30)).users().create("ada", admin).await.expect("the first");
         let is_in = async |token: String| {
-            let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(10));
-            builder.token(token).build().expect("a client").users().who_am_i().await.is_ok()
+            let builder = Client::builder().endpoints(cluster.endpoints().split(',')).timeout(s(60));
+            let asked = builder.token(token).build().expect("a client").users().who_am_i().await;
+            asked
+                .map_err(|error| assert_eq!(error.reason(), Some(&quorate_client::Reason::Unauthenticated)))
+                .is_ok()
         };
-        let until = async |token: String| {
-            for _ in 0..300 {
-                if is_in(token.clone()).await {
-                    return;
-                }
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            panic!("its key is known after half a minute");
-        };
-        until(signed(&old.0, "old")).await;
+        assert!(is_in(signed(&old.0, "old")).await);
         *text.lock().expect("no panic") = new.1.to_string();
-        until(signed(&new.0, "new")).await;
+        assert!(is_in(signed(&new.0, "new")).await, "the client retries until the new key is fetched");
         assert!(!is_in(signed(&old.0, "old")).await, "the issuer has this key no more");
     });
 }

@@ -57,6 +57,7 @@ pub struct Schedule {
 impl Schedule {
     /// Runs until the replica ends.
     pub(crate) async fn run(self, service: Service, shard: Shard) {
+        service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();
         while leadership.wait_for(|now| now.mine).await.is_ok() {
             let pause = self.back_up_if_due(&service, &shard).await.unwrap_or_else(|error| {
@@ -72,7 +73,12 @@ impl Schedule {
     async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
         let context = service.admit_node(String::new()).map_err(message)?;
         let prefix = format!("{}-", hex(&service.members(&context).map_err(message)?.cluster_id));
-        let (names, now_ms) = (self.store.list().await?, shard.time.now_ms());
+        // One object with an odd name can fail a listing, and that must not stop the backups.
+        let names = self.store.list().await.unwrap_or_else(|error| {
+            tracing::warn!("failed to list the backups; backing up now, and deleting none: {error}");
+            Vec::new()
+        });
+        let now_ms = shard.time.now_ms();
         let last_ms = names.iter().filter_map(|name| time_of(name, &prefix)).max();
         if let Some(last_ms) = last_ms.filter(|_| !planted(Bug::LastBackupIgnored)) {
             service.meters().set_backup(last_ms);
@@ -92,7 +98,9 @@ impl Schedule {
         );
         service.meters().set_backup(now_ms);
         for name in outdated(&names, &prefix, self.keep) {
-            self.store.remove(name).await?;
+            if let Err(error) = self.store.remove(name).await {
+                tracing::warn!("failed to delete the old backup {name}: {error}");
+            }
         }
         Ok(self.every.saturating_sub(Duration::from_millis(shard.time.now_ms().saturating_sub(now_ms))))
     }

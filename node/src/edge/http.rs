@@ -12,7 +12,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::Router;
@@ -22,6 +22,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use quorate_raft::transport::Listener;
+use quorate_tls::Acceptor;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -43,13 +44,13 @@ struct Shown {
     connections: Vec<Slots>,
     /// Clients need a certificate, which nobody shows here: what they may see is for who has a token.
     only_by_token: bool,
-    certificate: Option<PathBuf>,
+    acceptors: Vec<Arc<Acceptor>>,
 }
 
 /// How the node is secured.
 pub struct Secured {
-    /// Its certificate.
-    pub certificate: PathBuf,
+    /// What serves its certificate on each port.
+    pub acceptors: Vec<Arc<Acceptor>>,
     /// Clients need one, too.
     pub only_by_token: bool,
 }
@@ -66,13 +67,13 @@ pub fn serve(
 ) -> JoinHandle<()> {
     let connections = others.iter().copied().chain([&slots]).cloned().collect();
     let only_by_token = secured.as_ref().is_some_and(|secured| secured.only_by_token);
-    let certificate = secured.map(|secured| secured.certificate);
+    let acceptors = secured.map_or_else(Vec::new, |secured| secured.acceptors);
     let router = Router::new()
         .route("/livez", get(async || answer(&[])))
         .route("/startupz", get(startupz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(Shown { service, connections, only_by_token, certificate });
+        .with_state(Shown { service, connections, only_by_token, acceptors });
     let served =
         axum::serve(Incoming(listener, slots), router).with_graceful_shutdown(stop.clone().cancelled_owned());
     tokio::spawn(listen::until_cut(stop, async move { served.await.map_err(|e| e.to_string()) }))
@@ -99,9 +100,7 @@ async fn metrics(State(shown): State<Shown>, headers: HeaderMap) -> Response {
     for (port, open) in shown.connections.iter().map(Slots::open_now) {
         samples.add(&CONNECTIONS, &[port], open as u64);
     }
-    // One that cannot be read is as good as over.
-    let expires = |path: PathBuf| quorate_tls::names::expires(&path).unwrap_or(1);
-    samples.add(&CERTIFICATE, &[], shown.certificate.map_or(0, expires));
+    samples.add(&CERTIFICATE, &[], shown.acceptors.iter().map(|port| port.expires()).min().unwrap_or(0));
     match openmetrics::page(samples) {
         Ok(page) => ([(CONTENT_TYPE, openmetrics::CONTENT_TYPE)], page).into_response(),
         Err(e) => (StatusCode::INTERNAL_SERVER_ERROR, e.to_string()).into_response(),

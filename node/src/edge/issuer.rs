@@ -1,78 +1,37 @@
-//! Fetches the JWT issuer's public keys (JWKS) over HTTPS and refreshes them periodically.
+//! Keeps the JWT issuer's public keys (JWKS) up to date.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{ACCEPT, HOST};
-use http::{Request, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use quorate_raft::transport::Transport;
-use quorate_tls::Connector;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use crate::service::access::jwt::Fetched;
 
-/// Keys are looked at so often when nobody misses one.
+/// Keys are fetched this often when no token needs a new one.
 const EVERY: Duration = Duration::from_secs(300);
-/// And no more often than this, whoever sends tokens of whatever keys.
-const PAUSE: Duration = Duration::from_secs(10);
-/// How long an answer may take, and its length in bytes.
-const ANSWER_TIME: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The least time between two requests, whatever tokens are sent.
+const PAUSE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a node reaches servers of the web.
-pub struct Web {
-    /// Opens connections that are not encrypted yet.
-    pub transport: Arc<dyn Transport>,
-    /// Encrypts them.
-    pub connector: Connector,
-}
+/// Fetches the key set at a URL. An error is a message for the log.
+pub type FetchKeys = Arc<dyn Fn(&str) -> BoxFuture<'static, Result<Bytes, String>> + Send + Sync>;
 
 /// Keeps the keys as the issuer has them at `url`. While it cannot be reached, the last ones hold.
-pub async fn keep(url: String, web: Web, to: Arc<Fetched>) {
+pub async fn keep(url: String, fetch: FetchKeys, to: Arc<Fetched>) {
+    let mut logged = None;
     loop {
-        let answer = tokio::time::timeout(ANSWER_TIME, fetch(&url, &web)).await;
-        let taken = match answer {
-            Ok(Ok(text)) => to.replace(&text),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("request timed out after {ANSWER_TIME:?}")),
-        };
+        to.begin();
+        let answer = tokio::time::timeout(TIMEOUT, fetch(&url)).await;
+        let answer = answer.unwrap_or_else(|_| Err(format!("request timed out after {TIMEOUT:?}")));
+        let problem = answer.and_then(|text| to.replace(&text)).err();
+        if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+            tracing::warn!("failed to fetch the JWKS from --jwt-keys, will retry: {problem}");
+        }
+        logged = problem;
         tokio::time::sleep(PAUSE).await;
-        match taken {
-            Ok(()) => drop(tokio::time::timeout(EVERY, to.unknown_key()).await),
-            Err(problem) => tracing::warn!(%url, problem, "failed to fetch JWKS"),
+        if logged.is_none() {
+            drop(tokio::time::timeout(EVERY, to.unknown_key()).await);
         }
-    }
-}
-
-type Failed = Box<dyn std::error::Error + Send + Sync>;
-
-async fn fetch(url: &str, web: &Web) -> Result<Bytes, Failed> {
-    let url: Uri = url.parse()?;
-    let host = url.host().ok_or("the URL has no host")?;
-    let socket = web.transport.connect(format!("{host}:{}", url.port_u16().unwrap_or(443))).await?;
-    let stream = web.connector.connect(host.trim_matches(['[', ']']), socket).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    let authority = url.authority().map_or(host, |authority| authority.as_str());
-    let request = Request::get(path).header(HOST, authority).header(ACCEPT, "application/json");
-    let request = request.body(Empty::<Bytes>::new())?;
-    let answer = async move {
-        let answer = sender.send_request(request).await?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("unexpected HTTP status {}", answer.status()).into());
-        }
-        Ok(Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes())
-    };
-    let driven = async {
-        let _ = connection.await; // what went wrong, the answer says too
-        std::future::pending().await
-    };
-    tokio::select! {
-        biased;
-        answer = answer => answer,
-        never = driven => never,
     }
 }

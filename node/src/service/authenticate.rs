@@ -1,14 +1,14 @@
 //! Resolves credentials to a user, and detects when an open stream's user changes or its token expires.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_machine::command::{ApiToken, Caller};
 use quorate_machine::read::{self, ReadError, UserInfo};
 use quorate_machine::store::Read;
+use quorate_simpoint::{Bug, planted};
 
 use super::access::credentials::{Credentials, Secret, user_of};
-use super::access::{Identified, Principal, Proof, Unauthenticated, jwt};
+use super::access::{Principal, Proof, Unauthenticated, jwt};
 use super::error::{AdmitError, Overload, Unavailable};
 use super::{Context, Service};
 use crate::shards::Shard;
@@ -22,6 +22,8 @@ enum Found {
     /// If this is the password.
     If(Option<UserInfo>, Secret),
     Nobody(Unauthenticated),
+    /// Not known until the JWT issuer's keys are fetched.
+    KeysPending,
 }
 
 impl Service {
@@ -54,7 +56,7 @@ impl Service {
     pub(super) async fn access_changed(&self, context: &Context) -> Unavailable {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            if !self.is_current(context) {
+            if !self.is_current(context) && !planted(Bug::StreamsOutliveAccess) {
                 return Unavailable::AccessChanged;
             }
         }
@@ -91,18 +93,21 @@ impl Service {
         Ok(match credentials {
             Credentials::None => Found::Nobody(Unauthenticated::Missing),
             Credentials::Certificate(name) => match user(name)? {
-                Some(info) => Found::Is(identified(info, Proof::Certificate, 0)),
+                Some(info) => Found::Is(Principal::user(info, Proof::Certificate, 0)),
                 None => Found::Nobody(Unauthenticated::Missing),
             },
             Credentials::Unreadable => Found::Nobody(Unauthenticated::Wrong),
             Credentials::Password(name, password) => Found::If(user(name)?, password.clone()),
             Credentials::Token(given) if jwt::is_one(given) => {
-                let jwt = self.0.proofs.jwt.as_ref();
-                let found = jwt.and_then(|jwt| Some((jwt.shown(given, now_ms)?, jwt.issuer())));
-                let Some((shown, issuer)) = found else { return Ok(Found::Nobody(Unauthenticated::Wrong)) };
+                let Some(jwt) = &self.0.proofs.jwt else { return Ok(Found::Nobody(Unauthenticated::Wrong)) };
+                let (shown, issuer) = match jwt.shown(given, now_ms) {
+                    Ok(shown) => (shown, jwt.issuer()),
+                    Err(jwt::Rejected::Invalid) => return Ok(Found::Nobody(Unauthenticated::Wrong)),
+                    Err(jwt::Rejected::KeysPending) => return Ok(Found::KeysPending),
+                };
                 match user(&shown.user)? {
                     Some(info) => {
-                        Found::Is(identified(info, Proof::Token(issuer.to_owned()), shown.until_ms))
+                        Found::Is(Principal::user(info, Proof::Token(issuer.to_owned()), shown.until_ms))
                     }
                     None => Found::Nobody(Unauthenticated::Wrong),
                 }
@@ -115,7 +120,7 @@ impl Service {
                 let found = info.and_then(|info| Some((info.user.tokens.iter().find(is_it)?.clone(), info)));
                 match found {
                     Some((token, info)) => {
-                        Found::Is(identified(info, Proof::Token(token.name), token.expires_ms))
+                        Found::Is(Principal::user(info, Proof::Token(token.name), token.expires_ms))
                     }
                     None => Found::Nobody(Unauthenticated::Wrong),
                 }
@@ -127,6 +132,7 @@ impl Service {
         let (info, password) = match found {
             Found::Is(principal) => return Ok(Ok(principal)),
             Found::Nobody(why) => return Ok(Err(why)),
+            Found::KeysPending => return Err(Overload::JwtKeys.into()),
             Found::If(info, password) => (info, password),
         };
         let info = info.filter(|info| !info.user.password.is_empty());
@@ -136,14 +142,8 @@ impl Service {
         let hash = info.as_ref().map(|info| info.user.password.clone());
         let is_right = self.0.proofs.passwords.is_right(caller, hash, &password).await;
         Ok(match (info, is_right.map_err(|_| Overload::Passwords)?) {
-            (Some(info), true) => Ok(identified(info, Proof::Password, 0)),
+            (Some(info), true) => Ok(Principal::user(info, Proof::Password, 0)),
             _ => Err(Unauthenticated::Wrong),
         })
     }
-}
-
-fn identified(info: UserInfo, by: Proof, until_ms: u64) -> Principal {
-    let UserInfo { id, revision, name, user } = info;
-    let caller = Caller { user: id, revision };
-    Principal::User(Arc::new(Identified { caller, name, by, until_ms, grants: user.grants }))
 }

@@ -24,7 +24,7 @@ use gone::Gone;
 
 use super::error::{CommandError, ConsumeError, Overload, Unavailable};
 use super::send_budget::{LEAST_BYTES, Outgoing, Permit, Ready};
-use super::settle::{Range, settle};
+use super::settle::{Range, settle, split};
 use super::traces::Traced;
 use super::{Context, Ended, Service, or_default, reply};
 use crate::shards::Shard;
@@ -122,7 +122,7 @@ pub type Events<E> = Ready<Result<Event, ConsumerEnded<E>>>;
 enum InOrder<E> {
     /// A settle with the client's id, and the time at which it was read: the less passes between the request
     /// and that, the better the client knows what time it is here.
-    Settle(u64, (u64, Instant), Pending, Traced),
+    Settle(u64, (u64, Instant), Vec<Pending>, Traced),
     /// A settle of nothing: only the time is asked for.
     Time(u64, u64),
     /// A new credit.
@@ -269,9 +269,12 @@ impl<E> Session<E> {
                 let began = (self.shard.time.now_ms(), Instant::now());
                 let (queue, subscription) = &self.source;
                 let traced = self.service.0.tracer.settling(&self.context, (queue, subscription), &ranges);
-                let reasons = self.service.reasons(&self.shard, ranges.iter());
-                let command = settle(consumer, ranges, reasons)?;
-                let pending = self.service.submit_when(urgency, &self.context, command).await?;
+                let mut pending = Vec::new();
+                for part in split(ranges)? {
+                    let reasons = self.service.reasons(&self.shard, part.iter());
+                    let command = settle(consumer, part, reasons);
+                    pending.push(self.service.submit_when(urgency, &self.context, command).await?);
+                }
                 InOrder::Settle(id, began, pending, traced)
             }
             Request::Credit(credit) => {
@@ -454,7 +457,10 @@ impl<E> Session<E> {
                 (Event::Settled { id, settled: Settled::default(), now_ms: 0 }, false)
             }
             InOrder::Settle(id, (now_ms, since), pending, traced) => {
-                let settled = reply::<Settle>(&self.shard, pending.answer().await)?;
+                let mut settled = Settled::default();
+                for part in pending {
+                    settled.append(reply::<Settle>(&self.shard, part.answer().await)?);
+                }
                 self.service.0.tracer.settled(&self.context, traced, since);
                 gone.add(&settled.revoked);
                 (Event::Settled { id, settled, now_ms }, false)

@@ -12,16 +12,29 @@ pub struct Context {
     principal: Principal,
     namespace: String,
     shard: ShardId,
+    /// The service has checked the permissions for the commands itself.
+    is_vouched: bool,
+    /// Commands that have an audit record get it.
+    is_audited: bool,
 }
 
 impl Context {
     pub(super) fn new(principal: Principal, namespace: String, shard: ShardId) -> Self {
-        Self { principal, namespace, shard }
+        Self { principal, namespace, shard, is_vouched: false, is_audited: true }
     }
 
     /// The same principal, in another namespace of the same shard.
     pub(super) fn in_namespace(&self, namespace: &str) -> Self {
-        Self { principal: self.principal.clone(), namespace: namespace.to_owned(), shard: self.shard }
+        Self { namespace: namespace.to_owned(), ..self.clone() }
+    }
+
+    /// For commands on reserved keys, which no grant covers. They still fail if the user changes first.
+    pub(super) fn vouched(&self, is_audited: bool) -> Self {
+        Self { is_vouched: true, is_audited, ..self.clone() }
+    }
+
+    pub(super) fn is_audited(&self) -> bool {
+        self.is_audited
     }
 
     /// Who asks.
@@ -44,6 +57,6 @@ impl Context {
     }
 
     pub(super) fn permit_command(&self, op: &Op) -> Result<(), Denied> {
-        self.principal.permit_command(&self.namespace, op)
+        if self.is_vouched { Ok(()) } else { self.principal.permit_command(&self.namespace, op) }
     }
 }

@@ -120,6 +120,8 @@ impl Describe for Overload {
                     .action("retry the backup at a higher rate, or free disk space first")
             }
             Self::Passwords => of("too many password checks are pending").action("use a token instead"),
+            Self::JwtKeys => of("the token cannot be verified until the issuer's keys (JWKS) are fetched")
+                .action("retry; if this persists, check that the nodes can reach --jwt-keys"),
             Self::NamespaceRate => of("namespace publish rate limit exceeded").action(SLOWER),
             Self::UserRate => of("user request rate limit exceeded").action(SLOWER),
             Self::UserConnections => of("user connection limit reached for producers and consumers")

@@ -27,6 +27,8 @@ pub enum Overload {
     Untaken,
     /// Too many password checks are pending.
     Passwords,
+    /// The JWT issuer's keys have to be fetched first.
+    JwtKeys,
     /// The namespace's publish rate limit is exceeded.
     NamespaceRate,
     /// The user's request rate limit is exceeded.

@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-use quorate_machine::command::Permission;
+use quorate_machine::command::{Permission, SCHEDULE_PREFIX};
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, KvEntry};
 use quorate_machine::reply::Refusal;
 
 use super::access::{Need, Subject};
 use super::error::{Overload, QueryError, Unavailable};
+use super::schedules::permit_key;
 use super::{Context, Service, bounded};
 
-/// Keys that begin with this are [schedules](super::schedules). Clients read them, and write none.
-pub(super) const SCHEDULES: &str = "$schedule/";
 /// Longest wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;
 
 /// Refused if only the node writes this key.
 pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
-    match key.starts_with(SCHEDULES) {
+    match key.starts_with(SCHEDULE_PREFIX) {
         true => {
             let problem = format!("{key:?} is reserved for a schedule; use the schedule API to change it");
             Err(Refusal::Invalid { field: "key", problem: problem.into() })
@@ -34,7 +33,9 @@ impl Service {
     /// See [`QueryError`].
     pub async fn keys(&self, context: &Context, keys: &[String]) -> Result<(Vec<KvEntry>, u64), QueryError> {
         let needs = keys.iter().map(|key| Need::To(Permission::Peek, Subject::Key(key)));
-        self.query(context, needs, |state| read::kv(state, context.namespace(), keys)).await
+        let found = self.query(context, needs, |state| read::kv(state, context.namespace(), keys)).await?;
+        found.0.iter().try_for_each(|entry| permit_key(context, entry))?;
+        Ok(found)
     }
 
     /// Keys that begin with a prefix, and whether there are more.
@@ -50,8 +51,30 @@ impl Service {
     ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
-        self.query(context, needs, |state| read::kv_keys(state, context.namespace(), prefix, after, limit))
+        self.visible_keys(context, needs, (prefix, after, limit), |entry| permit_key(context, entry).is_ok())
             .await
+    }
+
+    /// A page of the keys that pass a filter. It is empty only at the end, so that a client can go on from it.
+    pub(super) async fn visible_keys(
+        &self,
+        context: &Context,
+        needs: [Need<'_>; 1],
+        (prefix, after, limit): (&str, &str, u32),
+        is_visible: impl Fn(&KvEntry) -> bool,
+    ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
+        let mut after = after.to_owned();
+        loop {
+            let page = self.query(context, needs, |state| {
+                read::kv_keys(state, context.namespace(), prefix, &after, limit)
+            });
+            let ((mut entries, more), index) = page.await?;
+            after = entries.last().map_or(after, |last| last.key.clone());
+            entries.retain(&is_visible);
+            if !more || !entries.is_empty() {
+                return Ok(((entries, more), index));
+            }
+        }
     }
 
     /// A key as soon as its version is another than this one (0: it is absent), or after `wait_ms`.

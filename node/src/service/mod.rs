@@ -49,7 +49,7 @@ use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::state::StateReader;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -91,8 +91,7 @@ struct Shared {
     meters: Arc<Meters>,
     tracer: Arc<Tracer>,
     gathered: Gathered,
-    /// Told when a schedule has changed.
-    schedules: Notify,
+    schedules: schedules::Shared,
     /// A permit for each backup that may be made besides those under way.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
@@ -142,7 +141,7 @@ impl Service {
             meters: Arc::default(),
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
-            schedules: Notify::new(),
+            schedules: schedules::Shared::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams,
         };
@@ -278,6 +277,13 @@ impl Service {
         Ok(self.shard(context)?.take(command, urgency, room).await?)
     }
 
+    /// Whether entries of a format version may be proposed.
+    async fn is_active(&self, context: &Context, version: u32) -> Result<bool, QueryError> {
+        // After the read, a new cluster has applied the entry that sets its version.
+        self.query(context, [Need::Nothing], |_| Ok(())).await?;
+        Ok(self.shard(context)?.replica.written_version() >= version)
+    }
+
     /// Looks at the state, linearizably, for whoever may have what is needed in that state. Comes with the
     /// index of the entry whose state it was.
     async fn query<'n, T>(
@@ -306,7 +312,7 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     if !planted(Bug::PermissionIgnored) {
         context.permit_command(&op)?;
     }
-    let by = op.audit().map(|_| context.principal().by());
+    let by = op.audit().filter(|_| context.is_audited()).map(|_| context.principal().by());
     Ok(Measured::of(Command { op: Some(op), caller: context.principal().caller(), by })?)
 }
 

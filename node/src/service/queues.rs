@@ -2,7 +2,7 @@
 
 use quorate_machine::command::{CreateQueue, DeleteQueue, Permission, Purge, Reschedule, UpdateQueue};
 use quorate_machine::limits::PAGE_MAX;
-use quorate_machine::read::{self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace};
+use quorate_machine::read::{self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace, Warning};
 use quorate_machine::store::Read;
 use quorate_storage::state::StateReader;
 
@@ -61,6 +61,10 @@ impl Service {
         limit: u32,
     ) -> Result<((Vec<QueueInfo>, bool), u64), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        if context.permit(Need::Something).is_err() {
+            // The same answer whether or not the namespace exists.
+            return self.query(context, [Need::Nothing], |_| Ok((Vec::new(), false))).await;
+        }
         let mut after = after.to_owned();
         let (mut seen, mut applied_index, shard) = (Vec::new(), 0, self.shard(context)?);
         loop {
@@ -89,6 +93,24 @@ impl Service {
         let (namespace, shard) = (context.namespace(), self.shard(context)?);
         let look = |state: &StateReader<'_>| with_age(read::queue(state, namespace, name)?, state, shard);
         self.query(context, [Need::Any(name)], look).await
+    }
+
+    /// Warnings about a queue's forward rules and routes, and the visible queues that forward to it.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn check_queue(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<(Vec<String>, Vec<String>), QueryError> {
+        let look = |state: &StateReader<'_>| {
+            let namespace = context.namespace();
+            Ok((read::warnings(state, namespace, name)?, read::forwarded_from(state, namespace, name)?))
+        };
+        let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], look).await?;
+        sources.retain(|source| context.permit(Need::Any(source)).is_ok());
+        Ok((warnings.iter().map(|warning| describe(name, warning)).collect(), sources))
     }
 
     /// Deletes a queue and what it holds.
@@ -184,6 +206,24 @@ impl Service {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let need = Need::To(Permission::Manage, Subject::Some);
         self.query(context, [need], |state| read::producers(state, context.namespace(), after, limit)).await
+    }
+}
+
+fn describe(queue: &str, warning: &Warning) -> String {
+    const STOPPED: &str = "the user who set it was deleted or lacks a permission; grant it again, or remove \
+                           it and set it again";
+    match warning {
+        Warning::NoTarget(sub, to) => {
+            format!("{queue}/{sub} forwards to the queue {to}, which does not exist; nothing is forwarded")
+        }
+        Warning::RuleStopped(sub, to) => {
+            format!("the forward rule from {queue}/{sub} to {to} is stopped: {STOPPED}")
+        }
+        Warning::Cycle(sub, to) => format!(
+            "forward rules lead from {queue}/{sub} through {to} back to {queue}. A message is not forwarded \
+             to a queue that it came from, so it can be lost there; for delayed retries, use a backoff"
+        ),
+        Warning::RouteStopped(route) => format!("the route {route} to {queue} is stopped: {STOPPED}"),
     }
 }
 

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use quorate_machine::command::{self, Outcome};
-use quorate_machine::limits::{REASON_BYTES_MAX, SETTLE_RANGES_MAX};
+use quorate_machine::limits::{
+    REASON_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX, SETTLE_REQUEST_MESSAGES_MAX,
+    SETTLE_REQUEST_RANGES_MAX,
+};
 use quorate_machine::reply::Refusal;
 
 /// What is to become of consecutive messages that a consumer holds.
@@ -26,17 +29,51 @@ pub struct Range {
 }
 
 /// A settle of a consumer. Its ranges share the reasons that they have in common.
+pub(super) fn settle(consumer: u64, ranges: Vec<Range>, mut reasons: Reasons) -> command::Settle {
+    let ranges = ranges.into_iter().map(|range| with_number(range, &mut reasons)).collect();
+    command::Settle { consumer, ranges, reasons: reasons.into_list() }
+}
+
+/// Splits a request into parts that each fit in one command, in the order in which to propose them.
+///
+/// Returning a message can revoke the leases behind it. So those parts come last, from the last message back.
 ///
 /// # Errors
-/// There are too many ranges.
-pub(super) fn settle(
-    consumer: u64,
-    ranges: Vec<Range>,
-    mut reasons: Reasons,
-) -> Result<command::Settle, Refusal> {
+/// The request is too large.
+pub(super) fn split(mut ranges: Vec<Range>) -> Result<Vec<Vec<Range>>, Refusal> {
     check_count(ranges.len())?;
-    let ranges = ranges.into_iter().map(|range| with_number(range, &mut reasons)).collect();
-    Ok(command::Settle { consumer, ranges, reasons: reasons.into_list() })
+    let messages: u64 = ranges.iter().map(|range| u64::from(range.count)).sum();
+    Refusal::unless_at_most("ranges", messages, SETTLE_REQUEST_MESSAGES_MAX, "messages")?;
+    if ranges.len() <= SETTLE_RANGES_MAX && messages <= SETTLE_MESSAGES_MAX {
+        return Ok(vec![ranges]);
+    }
+    ranges.sort_by_key(|range| range.first_position);
+    let (kept, returned) =
+        ranges.into_iter().partition(|range| matches!(range.outcome, Outcome::Ack | Outcome::Extend));
+    Ok(parts(kept).into_iter().chain(parts(returned).into_iter().rev()).collect())
+}
+
+fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
+    let (mut parts, mut part, mut room) = (Vec::new(), Vec::new(), SETTLE_MESSAGES_MAX as u32);
+    for mut rest in ranges {
+        loop {
+            let count = rest.count.min(room);
+            part.push(Range { count, ..rest.clone() });
+            room -= count;
+            if room == 0 || part.len() == SETTLE_RANGES_MAX {
+                parts.push(std::mem::take(&mut part));
+                room = SETTLE_MESSAGES_MAX as u32;
+            }
+            rest.first_position = rest.first_position.saturating_add(count.into());
+            rest.first_token = rest.first_token.saturating_add(count.into());
+            rest.count -= count;
+            if rest.count == 0 {
+                break;
+            }
+        }
+    }
+    parts.extend((!part.is_empty()).then_some(part));
+    parts
 }
 
 /// Whether a settle may have so many ranges. An edge asks before it takes them apart.
@@ -44,7 +81,7 @@ pub(super) fn settle(
 /// # Errors
 /// They are too many.
 pub fn check_count(ranges: usize) -> Result<(), Refusal> {
-    at_most("ranges", ranges, SETTLE_RANGES_MAX)
+    at_most("ranges", ranges, SETTLE_REQUEST_RANGES_MAX)
 }
 
 /// Counts are looked at before anything is done for what they count.
@@ -109,10 +146,10 @@ mod tests {
         let numbers = |settle: &command::Settle| -> Vec<u32> {
             settle.ranges.iter().map(|range| range.reason).collect()
         };
-        let kept = settle(7, ranges.clone(), Reasons::new(true)).expect("few");
+        let kept = settle(7, ranges.clone(), Reasons::new(true));
         assert_eq!(numbers(&kept), [1, 0, 2, 1, command::SettleRange::REASON_TOO_LONG, 2, 3]);
         assert_eq!(kept.reasons, ["b", "a", &long[1..]]);
-        let forgotten = settle(7, ranges, Reasons::new(false)).expect("few");
+        let forgotten = settle(7, ranges, Reasons::new(false));
         let invalid = command::SettleRange::REASON_TOO_LONG;
         assert_eq!(numbers(&forgotten), [0, 0, 0, 0, invalid, 0, 0], "unlawful in any case");
         assert!(forgotten.reasons.is_empty());
@@ -120,7 +157,27 @@ mod tests {
 
     #[test]
     fn more_ranges_than_may_be_are_not_looked_at() {
-        let ranges = vec![range("r"); SETTLE_RANGES_MAX + 1];
-        assert!(settle(7, ranges, Reasons::new(true)).is_err());
+        assert!(split(vec![range("r"); SETTLE_REQUEST_RANGES_MAX + 1]).is_err());
+        assert!(split(vec![Range { count: SETTLE_REQUEST_MESSAGES_MAX as u32 + 1, ..range("") }]).is_err());
+    }
+
+    #[test]
+    fn a_large_settle_is_split_and_returns_its_messages_last_and_from_the_back() {
+        let of = |first, count, outcome| Range {
+            first_position: first,
+            first_token: first + 7,
+            count,
+            outcome,
+            ..range("")
+        };
+        let (ack, release) = (Outcome::Ack, Outcome::Release);
+        let parts = split(vec![of(1, 600, release), of(601, 513, ack), of(2000, 0, ack)]);
+        let expected = vec![
+            vec![of(601, 512, ack)],
+            vec![of(1113, 1, ack), of(2000, 0, ack)],
+            vec![of(513, 88, release)],
+            vec![of(1, 512, release)],
+        ];
+        assert_eq!(parts, Ok(expected));
     }
 }

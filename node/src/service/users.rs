@@ -1,13 +1,15 @@
 //! Manages users, their tokens and their grants.
 
 use bytes::Bytes;
+use quorate_machine::check_name;
 use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User};
 use quorate_machine::limits::{PAGE_MAX, PASSWORD_BYTES_MAX};
 use quorate_machine::read::{self, UserInfo};
 use quorate_machine::reply::Refusal;
+use quorate_machine::versions::OWNERS;
 
 use super::access::credentials::Secret;
-use super::access::{Identified, Need, Principal, Proof, Subject};
+use super::access::{Need, Principal, Proof, Subject};
 use super::error::{CommandError, Overload, QueryError};
 use super::{Context, Service, bounded, or_default};
 
@@ -40,7 +42,12 @@ impl Service {
         change: Change,
     ) -> Result<(), CommandError> {
         context.permit(Need::Admin)?;
-        let mut user = User { password: self.password(change.password).await?, ..User::default() };
+        if check_name("name", &name).is_err() && !self.is_active(context, OWNERS).await? {
+            let problem = "may have only the characters a-z A-Z 0-9 . _ - until the upgrade is finalized: run \
+                           `quorate cluster upgrade finalize`";
+            return Err(Refusal::Invalid { field: "name", problem: problem.into() }.into());
+        }
+        let mut user = User { password: self.password(&name, change.password).await?, ..User::default() };
         change.grant.into_iter().for_each(|one| grant(&mut user.grants, one));
         user.tokens.extend(token.map(|(name, hash)| ApiToken { name, hash, expires_ms: 0 }));
         self.propose(context, PutUser { name, revision: 0, user: Some(user) }).await.map(drop)
@@ -60,7 +67,7 @@ impl Service {
         let is_own = more.is_empty() && less.is_empty();
         context.permit(if is_own { Need::Self_(name) } else { Need::Admin })?;
         let password = match password {
-            Some(password) => Some(self.password(Some(password)).await?),
+            Some(password) => Some(self.password(name, Some(password)).await?),
             None => None,
         };
         let changed = |user: &mut User| {
@@ -158,10 +165,7 @@ impl Service {
     ) -> Result<bool, QueryError> {
         let is_own = matches!(context.principal(), Principal::User(me) if me.name == user);
         let need = if is_own { Need::Nothing } else { Need::Admin };
-        let UserInfo { id, revision, name: user, user: found } = self.user(context, need, user).await?;
-        let caller = quorate_machine::command::Caller { user: id, revision };
-        let (by, until_ms, grants) = (Proof::Password, 0, found.grants);
-        let somebody = Principal::User(Identified { caller, name: user, by, until_ms, grants }.into());
+        let somebody = Principal::user(self.user(context, need, user).await?, Proof::Password, 0);
         let subject = match resource {
             Resource::Queue => Subject::Queue(name),
             Resource::Subject => Subject::Subject(name),
@@ -196,10 +200,14 @@ impl Service {
     }
 
     /// The hash of a new password; empty for none.
-    async fn password(&self, password: Option<Secret>) -> Result<String, CommandError> {
+    async fn password(&self, user: &str, password: Option<Secret>) -> Result<String, CommandError> {
         let Some(password) = password.filter(|password| !password.expose().is_empty()) else {
             return Ok(String::new());
         };
+        if user.contains(':') {
+            let problem = "cannot be used by a user with a colon in the name; use a token".into();
+            return Err(Refusal::Invalid { field: "password", problem }.into());
+        }
         let bytes = password.expose().len();
         if !(PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&bytes) {
             let problem =

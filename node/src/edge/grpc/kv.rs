@@ -50,3 +50,25 @@ fn entry_out(entry: KvEntry) -> v1::KvEntry {
     let KvEntry { key, version, value, expires_ms } = entry;
     v1::KvEntry { key, version, value, expires_ms }
 }
+
+/// The service's former name.
+#[tonic::async_trait]
+impl v1::state_server::State for Api {
+    async fn get(&self, request: Request<v1::GetKvRequest>) -> Result<Response<v1::GetKvResponse>, Status> {
+        Kv::get(self, request).await
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListKvRequest>,
+    ) -> Result<Response<v1::ListKvResponse>, Status> {
+        Kv::list(self, request).await
+    }
+
+    async fn r#await(
+        &self,
+        request: Request<v1::AwaitKvRequest>,
+    ) -> Result<Response<v1::AwaitKvResponse>, Status> {
+        Kv::r#await(self, request).await
+    }
+}

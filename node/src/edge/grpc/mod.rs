@@ -27,6 +27,7 @@ use quorate_proto::v1::namespaces_server::NamespacesServer;
 use quorate_proto::v1::producer_server::ProducerServer;
 use quorate_proto::v1::queues_server::QueuesServer;
 use quorate_proto::v1::schedules_server::SchedulesServer;
+use quorate_proto::v1::state_server::StateServer;
 use quorate_proto::v1::subscriptions_server::SubscriptionsServer;
 use quorate_proto::v1::transactions_server::TransactionsServer;
 use quorate_proto::v1::users_server::UsersServer;
@@ -158,6 +159,11 @@ impl Api {
             .add_service(TransactionsServer::new(self.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
             .add_service(
                 KvServer::new(self.clone())
+                    .max_decoding_message_size(SETTINGS_BYTES_MAX)
+                    .max_encoding_message_size(usize::MAX),
+            )
+            .add_service(
+                StateServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )

@@ -64,11 +64,20 @@ impl Queues for Api {
         request: Request<v1::ShowQueueRequest>,
     ) -> Result<Response<v1::ShowQueueResponse>, Status> {
         let who = credentials(&request);
-        let v1::ShowQueueRequest { namespace, name } = request.into_inner();
+        let v1::ShowQueueRequest { namespace, name, check } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let found = self.0.queue(&context, &name).await.map_err(Failure::from)?;
         let (queue, applied_index) = found;
-        self.long(v1::ShowQueueResponse { queue: Some(queue_out(queue)), applied_index })
+        let (warnings, forwarded_from) = match check {
+            true => self.0.check_queue(&context, &name).await.map_err(Failure::from)?,
+            false => Default::default(),
+        };
+        self.long(v1::ShowQueueResponse {
+            queue: Some(queue_out(queue)),
+            applied_index,
+            warnings,
+            forwarded_from,
+        })
     }
 
     async fn delete(
@@ -151,7 +160,8 @@ impl Queues for Api {
 }
 
 fn part_out(page: Page) -> v1::ReadResponse {
-    let message = |Stored { position, published_at_ms, message }| v1::StoredMessage {
+    let message = |Stored { position, published_at_ms, due_ms, message }| v1::StoredMessage {
+        due_at_ms: due_ms.unwrap_or(0),
         position,
         published_at_ms,
         message,

@@ -48,12 +48,11 @@ impl Schedules for Api {
 }
 
 fn schedule_in(schedule: v1::Schedule) -> Schedule {
-    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms: _, last_ms: _ } =
-        schedule;
-    Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms: 0, last_ms: 0 }
+    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, .. } = schedule;
+    Schedule { name, cron, time_zone, queue, message, skip_missed, ..Schedule::default() }
 }
 
 fn schedule_out(schedule: Schedule) -> v1::Schedule {
-    let Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms } = schedule;
-    v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms }
+    let Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem } = schedule;
+    v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem }
 }

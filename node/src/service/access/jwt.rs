@@ -1,4 +1,4 @@
-//! JWT authentication (RFC 7519). The `sub` claim names the Quorate user.
+//! JWT authentication (RFC 7519). One claim, `sub` by default, names the Quorate user.
 //!
 //! Verified tokens are cached by hash until the issuer's keys change.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;
@@ -41,6 +42,8 @@ pub struct Issuer {
     pub audience: String,
     /// Its public keys: a JWK set, RFC 7517.
     pub keys: Keys,
+    /// The claim that holds the user name.
+    pub user_claim: String,
 }
 
 /// Where the keys of an issuer are.
@@ -56,9 +59,48 @@ pub enum Keys {
 pub struct Fetched {
     keys: Mutex<Arc<JwkSet>>,
     unknown: Notify,
+    fetches: Mutex<Fetches>,
+}
+
+#[derive(Default)]
+struct Fetches {
+    /// How many have begun.
+    begun: u64,
+    /// The number of the last one that succeeded.
+    succeeded: u64,
+    /// Hashes of tokens that no key verified, with `begun` at their first use.
+    waiting: BTreeMap<[u8; 32], u64>,
+}
+
+/// Why a token is not accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejected {
+    /// It is malformed, forged, expired, or for someone else.
+    Invalid,
+    /// No known key verifies it, but the issuer may have a new one. The client should retry.
+    KeysPending,
 }
 
 impl Fetched {
+    /// Call this before each request to the issuer.
+    pub fn begin(&self) {
+        self.fetches.lock().begun += 1;
+    }
+
+    /// A token is invalid only if the keys were fetched after it was first used.
+    fn judge_unverified(&self, token: [u8; 32]) -> Rejected {
+        let mut fetches = self.fetches.lock();
+        if fetches.waiting.len() >= KNOWN_MAX && !fetches.waiting.contains_key(&token) {
+            fetches.waiting.pop_first();
+        }
+        let begun = fetches.begun;
+        if *fetches.waiting.entry(token).or_insert(begun) < fetches.succeeded {
+            return Rejected::Invalid;
+        }
+        self.unknown.notify_one();
+        Rejected::KeysPending
+    }
+
     /// Replaces the keys, if these are others.
     ///
     /// # Errors
@@ -70,6 +112,8 @@ impl Fetched {
             tracing::info!("loaded new JWT signing keys from the issuer");
             *keys = Arc::new(new);
         }
+        let mut fetches = self.fetches.lock();
+        fetches.succeeded = fetches.begun;
         Ok(())
     }
 
@@ -126,11 +170,12 @@ pub struct Shown {
 
 #[derive(Deserialize)]
 struct Claims {
-    sub: String,
     /// In seconds, perhaps with a fraction.
     exp: f64,
     #[serde(default)]
     nbf: f64,
+    #[serde(flatten)]
+    others: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Jwt {
@@ -142,7 +187,11 @@ impl Jwt {
         let keys = match issuer.keys.clone() {
             Keys::Url(_) => {
                 let none = Mutex::new(Arc::new(JwkSet { keys: Vec::new() }));
-                Source::Url(Arc::new(Fetched { keys: none, unknown: Notify::new() }))
+                Source::Url(Arc::new(Fetched {
+                    keys: none,
+                    unknown: Notify::new(),
+                    fetches: Mutex::default(),
+                }))
             }
             Keys::File(path) => {
                 let file = path.clone();
@@ -171,7 +220,10 @@ impl Jwt {
     }
 
     /// What a token says, if it holds at this time.
-    pub fn shown(&self, token: &Secret, now_ms: u64) -> Option<Shown> {
+    ///
+    /// # Errors
+    /// See [`Rejected`].
+    pub fn shown(&self, token: &Secret, now_ms: u64) -> Result<Shown, Rejected> {
         let keys = match &self.keys {
             Source::File(live) => live.get(),
             Source::Url(fetched) => Arc::clone(&fetched.keys.lock()),
@@ -185,7 +237,10 @@ impl Jwt {
             Some(shown) => shown.clone(),
             None => {
                 drop(known);
-                let shown = self.verify(token.expose(), &keys)?;
+                let shown = self.verify(token.expose(), &keys).map_err(|why| match (why, &self.keys) {
+                    (Rejected::KeysPending, Source::Url(fetched)) => fetched.judge_unverified(hash),
+                    _ => Rejected::Invalid,
+                })?;
                 let mut known = self.known.lock();
                 if known.tokens.len() >= KNOWN_MAX {
                     known.tokens.retain(|_, shown| now_ms < shown.until_ms);
@@ -200,29 +255,34 @@ impl Jwt {
                 shown
             }
         };
-        (shown.from_ms <= now_ms && now_ms < shown.until_ms).then_some(shown)
+        (shown.from_ms <= now_ms && now_ms < shown.until_ms).then_some(shown).ok_or(Rejected::Invalid)
     }
 
-    fn verify(&self, token: &str, keys: &JwkSet) -> Option<Shown> {
-        let header = decode_header(token).ok().filter(|header| ALGORITHMS.contains(&header.alg))?;
+    fn verify(&self, token: &str, keys: &JwkSet) -> Result<Shown, Rejected> {
+        let header = decode_header(token).ok().filter(|header| ALGORITHMS.contains(&header.alg));
+        let header = header.ok_or(Rejected::Invalid)?;
+        let mut rule = Validation::new(header.alg);
+        rule.set_issuer(&[&self.issuer.name]);
+        rule.set_audience(&[&self.issuer.audience]);
+        rule.set_required_spec_claims(&["exp", "iss", "aud"]);
+        rule.validate_exp = false; // by the cluster's clock, and each time
         let key = match &header.kid {
             Some(id) => keys.find(id),
             None => keys.keys.first().filter(|_| keys.keys.len() == 1),
         };
-        if let (None, Source::Url(fetched)) = (key, &self.keys) {
-            fetched.unknown.notify_one(); // the issuer may have a new one
-        }
-        let mut rule = Validation::new(header.alg);
-        rule.set_issuer(&[&self.issuer.name]);
-        rule.set_audience(&[&self.issuer.audience]);
-        rule.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        rule.validate_exp = false; // by the cluster's clock, and each time
-        let Claims { sub, exp, nbf } =
-            decode::<Claims>(token, &DecodingKey::from_jwk(key?).ok()?, &rule).ok()?.claims;
+        let key = key.and_then(|key| DecodingKey::from_jwk(key).ok()).ok_or(Rejected::KeysPending)?;
+        let decoded = decode::<Claims>(token, &key, &rule).map_err(|error| match error.kind() {
+            // The issuer may have replaced the key under the same id.
+            ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => Rejected::KeysPending,
+            _ => Rejected::Invalid,
+        });
+        let Claims { exp, nbf, others } = decoded?.claims;
+        let user =
+            others.get(&self.issuer.user_claim).and_then(|name| name.as_str()).ok_or(Rejected::Invalid)?;
         let ms = |seconds: f64| (seconds.max(0.0) * 1000.0) as u64;
         let skew_ms = SKEW_SECONDS * 1000;
         let (until_ms, from_ms) = (ms(exp).saturating_add(skew_ms), ms(nbf).saturating_sub(skew_ms));
-        Some(Shown { user: sub, until_ms, from_ms })
+        Ok(Shown { user: user.to_owned(), until_ms, from_ms })
     }
 }
 

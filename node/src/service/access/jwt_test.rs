@@ -35,16 +35,40 @@ fn claims(change: &[(&str, Value)]) -> Value {
     claims
 }
 
+fn issuer(keys: Keys) -> Issuer {
+    Issuer { name: "https://sso".into(), audience: "quorate".into(), keys, user_claim: "sub".into() }
+}
+
+#[test]
+fn a_token_is_invalid_only_after_the_keys_were_fetched_for_it() {
+    let ((_, old), (key, new)) = (key("a"), key("b"));
+    let jwt = Jwt::new(Issuer { user_claim: "email".into(), ..issuer(Keys::Url("https://sso".into())) });
+    let jwt = jwt.expect("no file");
+    let (_, fetched) = jwt.to_fetch().expect("they are to be fetched");
+    let replace =
+        |key: &Value| fetched.replace(json!({ "keys": [key] }).to_string().as_bytes()).expect("a key");
+    let token = signed(&key, Some("b"), &claims(&[("email", json!("ada@example.org"))]));
+    let user = || jwt.shown(&token, NOW_MS).map(|shown| shown.user);
+    fetched.begin();
+    assert_eq!(user(), Err(Rejected::KeysPending), "nothing was fetched");
+    replace(&old);
+    assert_eq!(user(), Err(Rejected::KeysPending), "that request began before the token came");
+    fetched.begin();
+    assert_eq!(user(), Err(Rejected::KeysPending), "the issuer has not answered");
+    replace(&old);
+    assert_eq!(user(), Err(Rejected::Invalid));
+    replace(&new);
+    assert_eq!(user().as_deref(), Ok("ada@example.org"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_what_the_issuer_signed_for_this_cluster_and_this_time_holds() {
     let dir = std::env::temp_dir().join(format!("quorate-jwt-{}", std::process::id()));
     let ((first, told), (second, other)) = (key("a"), key("b"));
     std::fs::write(&dir, json!({ "keys": [told] }).to_string()).expect("written");
-    let issuer =
-        Issuer { name: "https://sso".into(), audience: "quorate".into(), keys: Keys::File(dir.clone()) };
-    let jwt = Jwt::new(issuer).expect("keys");
+    let jwt = Jwt::new(issuer(Keys::File(dir.clone()))).expect("keys");
     let good = signed(&first, Some("a"), &claims(&[]));
-    let user = |token: &Secret, now_ms| jwt.shown(token, now_ms).map(|shown| shown.user);
+    let user = |token: &Secret, now_ms| jwt.shown(token, now_ms).ok().map(|shown| shown.user);
     assert!(is_one(&good));
     assert_eq!(user(&good, NOW_MS).as_deref(), Some("ada"));
     assert_eq!(user(&signed(&first, None, &claims(&[])), NOW_MS).as_deref(), Some("ada"), "there is one key");
@@ -75,11 +99,10 @@ async fn only_what_the_issuer_signed_for_this_cluster_and_this_time_holds() {
 fn fetched_keys_stay_until_there_are_better_ones_and_a_missing_one_is_asked_for() {
     let ((first, told), (second, other)) = (key("a"), key("b"));
     let keys = Keys::Url("https://sso/keys".into());
-    let jwt =
-        Jwt::new(Issuer { name: "https://sso".into(), audience: "quorate".into(), keys }).expect("no file");
+    let jwt = Jwt::new(issuer(keys)).expect("no file");
     let (url, fetched) = jwt.to_fetch().expect("they are to be fetched");
     assert_eq!(url, "https://sso/keys");
-    let holds = |token: &Secret| jwt.shown(token, NOW_MS).is_some();
+    let holds = |token: &Secret| jwt.shown(token, NOW_MS).is_ok();
     let [of_a, of_b] = [(&first, "a"), (&second, "b")].map(|(key, id)| signed(key, Some(id), &claims(&[])));
     assert!(!holds(&of_a), "nothing was fetched yet");
     fetched.replace(json!({ "keys": [told] }).to_string().as_bytes()).expect("a key");

@@ -11,7 +11,8 @@ pub mod jwt;
 pub mod passwords;
 mod permit;
 
-pub use permit::{Denied, Need, Subject};
+pub use permit::{Denied, Need};
+pub use quorate_machine::command::Subject;
 
 use std::sync::Arc;
 
@@ -81,6 +82,13 @@ pub enum Unauthenticated {
 }
 
 impl Principal {
+    /// A stored user, authenticated until a time; 0: without an end.
+    pub(super) fn user(info: read::UserInfo, by: Proof, until_ms: u64) -> Self {
+        let read::UserInfo { id, revision, name, user } = info;
+        let caller = Caller { user: id, revision };
+        Self::User(Arc::new(Identified { caller, name, by, until_ms, grants: user.grants }))
+    }
+
     /// What commands are held against.
     pub fn caller(&self) -> Option<Caller> {
         match self {

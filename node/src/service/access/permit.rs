@@ -2,29 +2,11 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, Condition, Forward, Grant, Op, Permission, PublishTo, Require, Resource, Transact,
+    Access, Condition, Forward, Op, Permission, PublishTo, Require, Subject, Transact,
 };
 use quorate_machine::message::Message;
-use quorate_terms::pattern;
 
 use super::{Identified, Principal};
-
-/// What something is done to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Subject<'a> {
-    /// A queue.
-    Queue(&'a str),
-    /// A subject that is published to.
-    Subject(&'a str),
-    /// Every subject that a pattern matches.
-    Subjects(&'a str),
-    /// A key of the KV.
-    Key(&'a str),
-    /// Every key that begins with this.
-    Keys(&'a str),
-    /// Anything of its namespace.
-    Some,
-}
 
 /// What an operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,40 +187,21 @@ impl Principal {
 
 impl Identified {
     fn is_permitted(&self, namespace: &str, need: Need<'_>) -> bool {
-        let in_namespace = |grant: &&Grant| grant.namespace == "*" || grant.namespace == namespace;
-        let mut here = self.grants.iter().filter(in_namespace);
+        let mut here = self.grants.iter().filter(|grant| grant.applies_in(namespace));
         match need {
             Need::Nothing => true,
             Need::Something => here.next().is_some(),
             Need::Admin => self.is_admin(),
             Need::Self_(name) => self.is_admin() || self.name == name && self.by == super::Proof::Password,
             Need::Any(queue) => {
-                here.any(|grant| grant.gives(Permission::Admin) || covers(grant, Subject::Queue(queue)))
+                here.any(|grant| grant.gives(Permission::Admin) || grant.covers(Subject::Queue(queue)))
             }
-            Need::To(permission, subject) => here.any(|grant| {
-                grant.gives(Permission::Admin) || grant.gives(permission) && covers(grant, subject)
-            }),
+            Need::To(permission, subject) => here.any(|grant| grant.permits(namespace, permission, subject)),
         }
     }
 
     fn is_admin(&self) -> bool {
         self.grants.iter().any(|grant| grant.namespace == "*" && grant.gives(Permission::Admin))
-    }
-}
-
-/// Whether a grant is for something, whatever it permits.
-fn covers(grant: &Grant, subject: Subject<'_>) -> bool {
-    let resource = Resource::try_from(grant.resource);
-    let begins = |name: &str| grant.pattern.strip_suffix('*').is_some_and(|begin| name.starts_with(begin));
-    match subject {
-        Subject::Queue(name) => resource == Ok(Resource::Queue) && (grant.pattern == name || begins(name)),
-        Subject::Key(name) => resource == Ok(Resource::Key) && (grant.pattern == name || begins(name)),
-        Subject::Keys(prefix) => resource == Ok(Resource::Key) && begins(prefix),
-        Subject::Subject(name) => resource == Ok(Resource::Subject) && pattern::matches(&grant.pattern, name),
-        Subject::Subjects(other) => {
-            resource == Ok(Resource::Subject) && pattern::covers(&grant.pattern, other)
-        }
-        Subject::Some => true,
     }
 }
 

@@ -5,6 +5,8 @@ use quorate_machine::command::{
     Caller, Cancel, CreateQueue, Forward, Publish, PublishTo, Put, PutUser, Tick, Transact, Unpark, UpdateSub,
 };
 
+use quorate_machine::command::{Grant, Resource};
+
 use super::*;
 use crate::service::access::Proof;
 

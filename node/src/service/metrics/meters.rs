@@ -24,6 +24,7 @@ pub struct Meters {
     scheduled: AtomicU64,
     schedules_late: AtomicU64,
     backup_ms: AtomicU64,
+    backup_interval_s: AtomicU64,
     failed_backups: AtomicU64,
 }
 
@@ -39,6 +40,7 @@ impl Default for Meters {
             scheduled: AtomicU64::default(),
             schedules_late: AtomicU64::default(),
             backup_ms: AtomicU64::default(),
+            backup_interval_s: AtomicU64::default(),
             failed_backups: AtomicU64::default(),
         }
     }
@@ -88,6 +90,15 @@ impl Meters {
     /// The latest scheduled backup was begun then, in milliseconds since 1970.
     pub fn set_backup(&self, time_ms: u64) {
         self.backup_ms.store(time_ms, Ordering::Relaxed);
+    }
+
+    /// Records the interval of scheduled backups, against which alerts compare a backup's age.
+    pub fn set_backup_interval(&self, every: Duration) {
+        self.backup_interval_s.store(every.as_secs(), Ordering::Relaxed);
+    }
+
+    pub(super) fn backup_interval(&self) -> Duration {
+        Duration::from_secs(self.backup_interval_s.load(Ordering::Relaxed))
     }
 
     /// A scheduled backup has failed.

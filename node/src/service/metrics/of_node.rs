@@ -30,6 +30,7 @@ impl Service {
         samples.add(&m::SCHEDULES_LATE, &[], late);
         let (backup_ms, failed_backups) = meters.backups();
         samples.add(&m::BACKUP, &[], backup_ms / 1000);
+        samples.add(&m::BACKUP_INTERVAL, &[], meters.backup_interval().as_secs());
         samples.add(&m::FAILED_BACKUPS, &[], failed_backups);
         for (reason, count) in meters.refused_calls() {
             samples.add(&m::REFUSED_CALLS, &[&reason], count);

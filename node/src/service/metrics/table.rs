@@ -101,6 +101,7 @@ metrics! {
     SCHEDULES_LATE = "schedules_late", Gauge, "", &[], "Schedules that are due and whose last publish attempt failed. Leader only";
 
     BACKUP = "backup_timestamp", Gauge, "seconds", &[], "Unix start time of the latest backup in --backup-to that this node saw as leader; 0 if none";
+    BACKUP_INTERVAL = "backup_interval", Gauge, "seconds", &[], "The --backup-every of this node; 0 without scheduled backups";
     FAILED_BACKUPS = "failed_backups", Counter, "", &[], "Scheduled backups that failed on this node";
 
     DELIVERY = "delivery", Histogram, "seconds", &[], "Time from publish to first delivery; messages delivered together all record the first one's latency";

@@ -5,24 +5,31 @@
 //! occurrence therefore produces one message even across leader changes, and the state machine needs no
 //! schedule-specific command. See `docs/adr/012-schedules.md`.
 
+mod access;
 mod publish;
 mod row;
 mod timetable;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_machine::check_name;
-use quorate_machine::command::Permission;
+use quorate_machine::command::{Permission, SCHEDULE_PREFIX};
 use quorate_machine::limits::{NAME_BYTES_MAX, PAGE_MAX};
-use quorate_machine::read::{self, KvEntry};
+use quorate_machine::read::{self, KvEntry, ReadError};
 use quorate_machine::reply::Refusal;
+use quorate_machine::versions::OWNERS;
 use quorate_storage::state::StateReader;
+use tokio::sync::Notify;
 
 use super::access::{Need, Subject};
 use super::error::{CommandError, QueryError};
-use super::kv::SCHEDULES;
 use super::transactions::Transaction;
 use super::{Context, Service};
+use crate::shards::Shard;
+pub(super) use access::permit_key;
 use row::{Row, check_message, write};
 use timetable::Timetable;
 
@@ -49,12 +56,19 @@ pub struct Schedule {
     pub next_ms: u64,
     /// The time for which it published last; 0: none yet.
     pub last_ms: u64,
+    /// Why it cannot publish; empty if no cause is known.
+    pub problem: String,
 }
 
-fn schedule_of(row: Row, name: &str) -> Schedule {
-    let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms } = row;
-    let name = name.to_owned();
-    Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms }
+/// Why schedules failed, by namespace and name, with the time that each could not keep.
+type Failures = BTreeMap<(String, String), (u64, String)>;
+
+/// What the API and the leader's task share.
+#[derive(Default)]
+pub(super) struct Shared {
+    changed: Notify,
+    /// Of the task's last round.
+    failures: Mutex<Failures>,
 }
 
 impl Service {
@@ -72,11 +86,11 @@ impl Service {
         check_name("queue", &queue)?;
         check_message(&message)?;
         let timetable = Timetable::parse(&cron, &time_zone)?;
-        let key = format!("{SCHEDULES}{name}");
+        let key = format!("{SCHEDULE_PREFIX}{name}");
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (known, version) = self.schedule(context, &key, Some(&queue)).await?;
+            let (known, version) = self.schedule(context, &name, Some(&queue)).await?;
             let same = known.filter(|known| known.cron == cron && known.time_zone == time_zone);
             let (next_ms, last_ms) = match same {
                 Some(known) => (known.next_ms, known.last_ms),
@@ -88,11 +102,17 @@ impl Service {
             }
             let (cron, time_zone, queue) = (cron.clone(), time_zone.clone(), queue.clone());
             let message = message.clone();
-            let row = Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms };
+            let shard = self.shard(context)?;
+            let owner =
+                context.principal().caller().filter(|_| has_owners(shard)).map_or(0, |owner| owner.user);
+            let row = Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, owner };
             match self.write_schedule(context, write(&key, version, Some(&row))).await {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
                 }
-                done => return done.map(|()| schedule_of(row, &name)),
+                done => {
+                    done?;
+                    return Ok(self.shown(shard, context, &name, row).map_err(QueryError::from)?);
+                }
             }
         }
     }
@@ -103,11 +123,11 @@ impl Service {
     /// See [`CommandError`].
     pub async fn delete_schedule(&self, context: &Context, name: &str) -> Result<(), CommandError> {
         check_name("name", name)?;
-        let key = format!("{SCHEDULES}{name}");
+        let key = format!("{SCHEDULE_PREFIX}{name}");
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (known, version) = self.schedule(context, &key, None).await?;
+            let (known, version) = self.schedule(context, name, None).await?;
             if known.is_none() {
                 return Ok(());
             }
@@ -129,41 +149,60 @@ impl Service {
         after: &str,
     ) -> Result<(Vec<Schedule>, bool), QueryError> {
         Refusal::unless_at_most("after", after.len(), NAME_BYTES_MAX, "bytes")?;
-        let after = format!("{SCHEDULES}{after}");
-        let look =
-            |state: &StateReader<'_>| read::kv_keys(state, context.namespace(), SCHEDULES, &after, PAGE_MAX);
-        let ((found, more), _) = self.query(context, [Need::Something], look).await?;
-        let found = found.into_iter().filter_map(|entry| {
-            let row = Row::decode(entry.value).ok()?;
-            let is_permitted = context.permit(Need::Any(&row.queue)).is_ok();
-            is_permitted.then(|| schedule_of(row, entry.key.strip_prefix(SCHEDULES).unwrap_or_default()))
+        let after = format!("{SCHEDULE_PREFIX}{after}");
+        let is_visible = |entry: &KvEntry| {
+            Row::decode(entry.value.clone()).is_ok_and(|row| context.permit(Need::Any(&row.queue)).is_ok())
+        };
+        let page = (SCHEDULE_PREFIX, after.as_str(), PAGE_MAX);
+        let ((found, more), _) = self.visible_keys(context, [Need::Something], page, is_visible).await?;
+        let shard = self.shard(context)?;
+        let shown = found.into_iter().map(|KvEntry { key, value, .. }| {
+            let row = Row::decode(value).unwrap_or_default(); // it was decoded above
+            let may_read = access::may_read(context, &row);
+            let shown = self.shown(shard, context, &key[SCHEDULE_PREFIX.len()..], row)?;
+            Ok(if may_read { shown } else { Schedule { message: Bytes::new(), ..shown } })
         });
-        Ok((found.collect(), more))
+        Ok((shown.collect::<Result<_, ReadError>>()?, more))
+    }
+
+    /// A stored schedule with the reason why it cannot publish, if there is one.
+    fn shown(&self, shard: &Shard, context: &Context, name: &str, row: Row) -> Result<Schedule, ReadError> {
+        let problem = access::publisher(&shard.state().read(), context.namespace(), &row)?.err();
+        let failure =
+            self.0.schedules.failures.lock().get(&(context.namespace().into(), name.into())).cloned();
+        let failure = failure.filter(|(due_ms, _)| *due_ms == row.next_ms).map(|(_, why)| why);
+        let (name, problem) = (name.to_owned(), problem.or(failure).unwrap_or_default());
+        let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, .. } = row;
+        Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem })
     }
 
     /// A schedule and its version, for whoever may publish to its queue, and to the one that it is to have.
     async fn schedule(
         &self,
         context: &Context,
-        key: &str,
+        name: &str,
         queue: Option<&str>,
     ) -> Result<(Option<Row>, u64), CommandError> {
-        let to = |queue| Need::To(Permission::Publish, Subject::Queue(queue));
-        let keys = [key.to_owned()];
+        let keys = [format!("{SCHEDULE_PREFIX}{name}")];
         let look = |state: &StateReader<'_>| read::kv(state, context.namespace(), &keys);
-        let needed = queue.map_or(Need::Something, to);
+        let needed =
+            queue.map_or(Need::Something, |queue| Need::To(Permission::Publish, Subject::Queue(queue)));
         let (mut found, _) = self.query(context, [needed], look).await?;
-        let Some(KvEntry { version, value, .. }) = found.pop() else { return Ok((None, 0)) };
+        let Some(KvEntry { key, version, value, .. }) = found.pop() else { return Ok((None, 0)) };
         let row = Row::decode(value).map_err(|e| CommandError::Internal(format!("{key}: {e}")))?;
-        context.permit(to(&row.queue))?;
+        access::permit(context, Permission::Publish, name, &row)?;
         Ok((Some(row), version))
     }
 
     /// Refused if the schedule is another by now.
     async fn write_schedule(&self, context: &Context, change: Transaction) -> Result<(), CommandError> {
-        let node = self.admit_node(context.namespace().into())?;
-        self.commit(&node, change).await?;
-        self.0.schedules.notify_one();
+        self.commit(&context.vouched(has_owners(self.shard(context)?)), change).await?;
+        self.0.schedules.changed.notify_one();
         Ok(())
     }
+}
+
+/// Whether schedules get owners and audit records.
+fn has_owners(shard: &Shard) -> bool {
+    shard.replica.written_version() >= OWNERS
 }

@@ -1,11 +1,11 @@
 //! The leader's task that publishes the messages of due schedules.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::limits::PAGE_MAX;
+use quorate_machine::command::SCHEDULE_PREFIX;
+use quorate_machine::limits::{PAGE_MAX, SCHEDULE_HEADERS};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, KvEntry, ReadError};
 use quorate_machine::reply::Refusal;
@@ -13,23 +13,21 @@ use quorate_simpoint::{Bug, buggify, planted};
 
 use super::row::{Row, write};
 use super::timetable::Timetable;
-use crate::service::Service;
+use super::{Failures, access};
+use crate::service::access::Principal;
+use crate::service::describe::Describe as _;
 use crate::service::error::CommandError;
-use crate::service::kv::SCHEDULES;
+use crate::service::{Context, Service};
 use crate::shards::Shard;
 
-/// Header with the name of the schedule that published a message.
-const BY: &str = "quorate-schedule";
-/// Header with the time for which it did, in milliseconds since 1970. A second message for it is a fault.
-const DUE: &str = "quorate-schedule-due-ms";
 /// A time that passed so long ago was missed.
 const MISSED_AFTER_MS: u64 = 60_000;
 /// What could not be published is tried again after this. Replicated time may run faster than a sleep, so
 /// none is longer.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Namespaces and names of schedules, with times.
-type Told = BTreeSet<(String, String, u64)>;
+/// The causes of at most this many failures are kept for listings, and logged.
+const FAILURES_MAX: usize = 10_000;
 
 /// A schedule that is due.
 struct Due {
@@ -52,17 +50,15 @@ impl Service {
 
 async fn keep(service: Service, shard: Shard) {
     let mut leadership = shard.leadership.clone();
-    // Those whose trouble was told, with the time that they could not keep.
-    let mut told = BTreeSet::new();
     let meters = &service.0.meters;
     while leadership.wait_for(|now| now.mine).await.is_ok() {
-        let round = all(&service, &shard, &mut told).await;
+        let mut round = all(&service, &shard).await;
+        if let Ok(round) = &mut round {
+            *service.0.schedules.failures.lock() = std::mem::take(&mut round.failures);
+        }
         meters.set_schedules_late(round.as_ref().map_or(0, |round| round.failed));
         let next_ms = match round {
-            Ok(Round { due: 0, next_ms, .. }) => {
-                told.clear();
-                next_ms
-            }
+            Ok(Round { due: 0, next_ms, .. }) => next_ms,
             Ok(Round { failed: 0, .. }) => continue,
             Ok(_) => {
                 tokio::time::sleep(PAUSE).await;
@@ -77,7 +73,7 @@ async fn keep(service: Service, shard: Shard) {
         tokio::select! {
             biased;
             _ = leadership.changed() => meters.set_schedules_late(0),
-            () = service.0.schedules.notified() => {}
+            () = service.0.schedules.changed.notified() => {}
             () = passed(&shard, next_ms) => {}
         }
     }
@@ -101,17 +97,18 @@ struct Round {
     due: usize,
     /// How many of those are to be tried again.
     failed: usize,
+    failures: Failures,
     /// When the first of the others is due.
     next_ms: Option<u64>,
 }
 
 /// Publishes what is due. There is never more than a page of schedules in memory.
-async fn all(service: &Service, shard: &Shard, told: &mut Told) -> Result<Round, ReadError> {
+async fn all(service: &Service, shard: &Shard) -> Result<Round, ReadError> {
     let (mut round, mut after) = (Round::default(), String::new());
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, PAGE_MAX)?;
         for namespace in &namespaces {
-            all_of(&namespace.name, service, shard, told, &mut round).await?;
+            all_of(&namespace.name, service, shard, &mut round).await?;
         }
         match namespaces.last() {
             Some(last) if more => after.clone_from(&last.name),
@@ -124,12 +121,12 @@ async fn all_of(
     namespace: &str,
     service: &Service,
     shard: &Shard,
-    told: &mut Told,
     round: &mut Round,
 ) -> Result<(), ReadError> {
     let mut after = String::new();
     loop {
-        let (page, more) = read::kv_keys(&shard.state().read(), namespace, SCHEDULES, &after, PAGE_MAX)?;
+        let (page, more) =
+            read::kv_keys(&shard.state().read(), namespace, SCHEDULE_PREFIX, &after, PAGE_MAX)?;
         let last = page.last().map(|entry| entry.key.clone());
         for KvEntry { key, version, value, .. } in page {
             let Ok(row) = Row::decode(value) else {
@@ -139,10 +136,10 @@ async fn all_of(
             match row.next_ms {
                 0 => {}
                 at if at <= shard.time.now_ms() => {
-                    let name = key.strip_prefix(SCHEDULES).unwrap_or_default().to_owned();
+                    let name = key.strip_prefix(SCHEDULE_PREFIX).unwrap_or_default().to_owned();
                     let due = Due { namespace: namespace.to_owned(), name, version, row };
                     round.due += 1;
-                    round.failed += usize::from(!publish(service, shard, due, told).await);
+                    round.failed += usize::from(!publish(service, shard, due, &mut round.failures).await);
                 }
                 at => round.next_ms = Some(round.next_ms.map_or(at, |next| next.min(at))),
             }
@@ -155,56 +152,93 @@ async fn all_of(
 }
 
 /// Publishes the message of a schedule and writes its next time. False if it is to be tried again.
-async fn publish(service: &Service, shard: &Shard, due: Due, told: &mut Told) -> bool {
+async fn publish(service: &Service, shard: &Shard, due: Due, failures: &mut Failures) -> bool {
     let Due { namespace, name, version, row } = due;
     let now_ms = shard.time.now_ms();
-    let due_ms = row.next_ms;
     // It was read when the schedule was put. A version with other rules may not know its time zone.
-    let next = Timetable::parse(&row.cron, &row.time_zone).map(|timetable| timetable.after(now_ms));
-    let is_left_out = row.skip_missed && now_ms - due_ms > MISSED_AFTER_MS;
-    let last_ms = if is_left_out { row.last_ms } else { due_ms };
-    let next_ms = next.ok().flatten().unwrap_or_default();
-    let key = format!("{SCHEDULES}{name}");
+    let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
+    let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
+    let next_ms = timetable.and_then(|timetable| timetable.after(now_ms)).unwrap_or_default();
+    let last_ms = due_ms.unwrap_or(row.last_ms);
+    let key = format!("{SCHEDULE_PREFIX}{name}");
     let mut change = write(&key, version, Some(&Row { next_ms, last_ms, ..row.clone() }));
     if planted(Bug::ScheduleUnguarded) {
         change.require.clear();
     }
-    if !is_left_out {
+    let mut publisher = Ok(Principal::Node);
+    if let Some(due_ms) = due_ms {
         let message = with_headers(&row.message, &name, due_ms);
         change.bytes += message.len();
-        change.publish = vec![(row.queue, vec![message])];
+        change.publish = vec![(row.queue.clone(), vec![message])];
+        let found = access::publisher(&shard.state().read(), &namespace, &row);
+        publisher = found.unwrap_or_else(|error| Err(error.to_string()));
     }
     if buggify("node/publish/late") {
         tokio::time::sleep(2 * PAUSE).await; // the schedule may be another, and another node may lead
     }
-    let done = match service.admit_node(namespace.clone()) {
-        Ok(context) => service.commit(&context, change).await.map(drop),
-        Err(e) => Err(e.into()),
+    let why = match (publisher, service.admit_node(namespace.clone())) {
+        (Err(why), _) => why,
+        (_, Err(_)) => return false,
+        (Ok(publisher), Ok(node)) => {
+            let context = Context::new(publisher, namespace.clone(), node.shard()).vouched(false);
+            match service.commit(&context, change).await {
+                Ok(_) => {
+                    due_ms.inspect(|_| service.0.meters.scheduled());
+                    return !buggify("node/publish/look_again");
+                }
+                // Somebody changed the schedule, or it was published and the answer was lost.
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. }) | CommandError::Unknown) => {
+                    return false;
+                }
+                Err(error) => error.describe().message,
+            }
+        }
     };
-    match done {
-        Ok(()) => {
-            if !is_left_out {
-                service.0.meters.scheduled();
-            }
-            !buggify("node/publish/look_again")
+    let key = (namespace, name);
+    if failures.len() < FAILURES_MAX {
+        if service.0.schedules.failures.lock().get(&key).is_none_or(|(due_ms, _)| *due_ms != row.next_ms) {
+            tracing::warn!(
+                namespace = key.0,
+                schedule = key.1,
+                "scheduled publish failed, will retry: {why}"
+            );
         }
-        // Somebody changed the schedule, or it was published and the answer was lost.
-        Err(CommandError::Refused(Refusal::PreconditionFailed { .. }) | CommandError::Unknown) => false,
-        Err(e) => {
-            if told.insert((namespace.clone(), name.clone(), due_ms)) {
-                tracing::warn!(namespace, schedule = name, "scheduled publish failed, will retry: {e:?}");
-            }
-            // The times before are over.
-            told.retain(|(of, other, at)| (of, other) != (&namespace, &name) || *at == due_ms);
-            false
-        }
+        failures.insert(key, (row.next_ms, why));
     }
+    false
+}
+
+/// The time to publish for. A schedule that skips missed times takes the latest one, if that is recent.
+fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
+    if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
+        return Some(row.next_ms);
+    }
+    let first = timetable?.after(now_ms - MISSED_AFTER_MS);
+    std::iter::successors(first, |at| timetable?.after(*at)).take_while(|at| *at <= now_ms).last()
 }
 
 /// The message says where it comes from.
 fn with_headers(message: &Bytes, name: &str, due_ms: u64) -> Bytes {
     let mut message = Message::decode(message.clone()).unwrap_or_default(); // it was looked at before
     let header = |name: &str, value: String| Header { name: name.into(), value: value.into() };
-    message.headers.extend([header(BY, name.into()), header(DUE, due_ms.to_string())]);
+    let [by, due] = SCHEDULE_HEADERS;
+    message.headers.extend([header(by, name.into()), header(due, due_ms.to_string())]);
     message.encode_to_vec().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_missed_times_keeps_the_latest_if_it_is_recent() {
+        const HOUR_MS: u64 = 3_600_000;
+        let hourly = Timetable::parse("0 * * * *", "").expect("a timetable");
+        let row = Row { skip_missed: true, next_ms: 8 * HOUR_MS, ..Row::default() };
+        let at = |row: &Row, now_ms| occurrence(Some(&hourly), row, now_ms);
+        assert_eq!(at(&row, 8 * HOUR_MS + 60_000), Some(8 * HOUR_MS));
+        assert_eq!(at(&row, 10 * HOUR_MS + 5_000), Some(10 * HOUR_MS));
+        assert_eq!(at(&row, 10 * HOUR_MS + 61_000), None);
+        assert_eq!(at(&Row { skip_missed: false, ..row }, 10 * HOUR_MS + 61_000), Some(8 * HOUR_MS));
+    }
 }

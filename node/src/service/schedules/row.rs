@@ -28,6 +28,9 @@ pub(super) struct Row {
     pub(super) next_ms: u64,
     #[prost(uint64, tag = "7")]
     pub(super) last_ms: u64,
+    /// Id of the user who set it; 0 without users, and before version 2.
+    #[prost(uint64, tag = "8")]
+    pub(super) owner: u64,
 }
 
 /// Writes or deletes the schedule's key, if it is as it was.
@@ -45,6 +48,7 @@ pub(super) fn write(key: &str, version: u64, row: Option<&Row>) -> Transaction {
 /// Whether a schedule can have this message.
 pub(super) fn check_message(message: &Bytes) -> Result<(), Refusal> {
     Refusal::unless_at_most("message", message.len(), MESSAGE_BYTES_MAX, "bytes")?;
+    quorate_machine::admit(message, || u64::MAX)?;
     let invalid = |problem: &str| Refusal::Invalid { field: "message", problem: problem.into() };
     let message = Message::decode(message.clone()).map_err(|_| invalid("cannot be decoded"))?;
     if !message.id.is_empty() || message.deliver_at_ms != 0 {

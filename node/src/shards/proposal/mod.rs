@@ -13,7 +13,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_machine::command::{Batch, Measured, Op};
+use quorate_machine::command::{Batch, Measured, Op, RaiseVersion};
+use quorate_machine::read;
 use quorate_machine::reply::Outcome;
 use quorate_raft::{NotDone, Replica};
 use quorate_simpoint::{Bug, Component, Holding, buggify, planted, spend, touched};
@@ -110,15 +111,27 @@ struct Packer {
 }
 
 impl Packer {
+    /// The version for a new cluster to begin with: the highest that all members support. `None` once a command
+    /// was applied; from then on, only an operator raises the version.
+    fn first_version(&self) -> Option<u32> {
+        read::now_ms(&self.replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
+        self.replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
+    }
+
     async fn run(mut self) {
+        let mut is_new = true;
         while let Ok(permit) = self.in_flight.clone().acquire_owned().await {
-            let Some((commands, askers)) = self.gathering.next_batch().await else { return };
+            let Some((mut commands, askers)) = self.gathering.next_batch().await else { return };
             if buggify("node/proposal/wait") {
                 tokio::time::sleep(WAIT).await;
             }
-            let entry = Batch::pack(self.replica.written_version(), self.time.now_ms(), &commands);
+            let first = if is_new { self.first_version() } else { None };
+            is_new = first.is_some();
+            // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
+            commands.extend(first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()));
+            let version = first.unwrap_or_else(|| self.replica.written_version());
+            let (entry, count) = (Batch::pack(version, self.time.now_ms(), &commands), commands.len());
             drop(commands);
-            let count = askers.len();
             touched(0, entry.len());
             let spent = spend();
             if !spent.is_zero() {
