@@ -141,6 +141,11 @@ impl Client {
         Subscriptions::new(self.core.calls.clone(), queue.into())
     }
 
+    /// The namespace of this client's requests.
+    pub fn namespace(&self) -> String {
+        Some(self.core.calls.namespace()).filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into())
+    }
+
     /// Reads the namespace's key-value store.
     pub fn kv(&self) -> Kv {
         Kv::new(self.core.calls.clone())

@@ -4,6 +4,7 @@
 //! the last copied message.
 
 use std::future::Future;
+use std::ops::Range;
 use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -25,6 +26,8 @@ use crate::transaction::Transaction;
 const BATCH_MESSAGES: usize = 1000;
 /// A transaction is full with so many bytes of bodies and headers. One message may have more.
 const BATCH_BYTES: usize = 1024 * 1024;
+/// At most this many ranges of missed positions are kept.
+const MISSED_MAX: usize = 1000;
 /// With a rate, so many transactions a second.
 const BATCHES_A_SECOND: u32 = 10;
 
@@ -35,7 +38,8 @@ type Test = Box<dyn FnMut(&StoredMessage) -> bool + Send>;
 /// source queue is unchanged.
 ///
 /// A copy keeps the key, id, headers, subject, priority and delivery time of the original. Its TTL restarts.
-/// A message whose id already exists in the target queue is not stored again.
+/// A message whose id already exists in the target queue is not stored again. Cancelled and expired messages
+/// are copied like acknowledged ones, as long as the source stores them.
 ///
 /// Progress is checkpointed in the KV key `copy/FROM/TO`, or [`Copying::progress_key`]. The next run, in any
 /// process, resumes after the last copied message, however the previous run ended. Delete the key to copy
@@ -65,6 +69,7 @@ pub struct Copying {
     rate: Option<u32>,
     progress_key: String,
     copied: Copied,
+    missed: Vec<Range<u64>>,
 }
 
 /// Statistics of the last [`Copying`] run.
@@ -111,6 +116,7 @@ impl Copying {
             rate: None,
             progress_key: format!("copy/{from}/{to}"),
             copied: Copied::default(),
+            missed: Vec::new(),
         }
     }
 
@@ -150,6 +156,21 @@ impl Copying {
         self.copied
     }
 
+    /// Positions that the last run could not copy, because the source no longer stored them. After 1,000
+    /// ranges, the last one also spans the positions between further gaps.
+    pub fn missed(&self) -> &[Range<u64>] {
+        &self.missed
+    }
+
+    fn miss(&mut self, gaps: impl IntoIterator<Item = Range<u64>>) {
+        for gap in gaps {
+            match self.missed.get_mut(MISSED_MAX - 1) {
+                Some(last) => last.end = gap.end,
+                None => self.missed.push(gap),
+            }
+        }
+    }
+
     /// Copies up to the end of the source queue.
     ///
     /// # Errors
@@ -171,7 +192,7 @@ impl Copying {
         if self.rate == Some(0) {
             return Err(Error::Config("rate must be at least 1 message per second".into()));
         }
-        self.copied = Copied::default();
+        (self.copied, self.missed) = Default::default();
         let mut run = Run::open(self).await?;
         let (mut stop, mut reader) = (pin!(stop), run.reader(self));
         loop {
@@ -184,6 +205,10 @@ impl Copying {
                     reader.next().await
                 } => next.transpose()?,
             };
+            match &next {
+                Some(stored) => self.miss(stored.missing.iter().cloned()),
+                None => self.miss(reader.missing()),
+            }
             let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else { break };
             // A run before this one may have begun earlier.
             let is_new = self.since.is_none_or(|since| published_at(&stored) >= since);

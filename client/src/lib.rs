@@ -64,6 +64,7 @@ mod calls;
 mod client;
 mod cluster;
 mod codec;
+mod compat;
 mod connect;
 mod consumer;
 mod copying;
@@ -98,12 +99,14 @@ mod worker;
 pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Member, MemberVersions,
     Members, MessageEvent, MessageFailure, MessageState, Obstacle, Peeked, PeekedMessage, ProducerSession,
-    QueueInfo, QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
+    QueueCheck, QueueInfo, QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
 pub use cluster::Cluster;
 pub use codec::{Codec, Json, Protobuf, Raw};
+#[expect(deprecated, reason = "they stay for the programs that use them")]
+pub use compat::{Order, State, StateEntry, wire};
 pub use connect::{BoxedIo, Connector, Io, TcpConnector};
 pub use consumer::{Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable};
 pub use copying::{Copied, Copying};

@@ -6,7 +6,7 @@ use quorate_proto::v1;
 use quorate_terms::limits::PAGE_MAX;
 
 use crate::answers::{
-    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueInfo, QueueStat,
+    CreatedQueue, MessageEvent, MessageState, Peeked, ProducerSession, QueueCheck, QueueInfo, QueueStat,
 };
 use crate::calls::Caller;
 use crate::error::Error;
@@ -147,9 +147,22 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<QueueInfo, Error> {
-        let request = v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned() };
+        let request =
+            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: false };
         let shown = self.calls.read(request).await?;
         QueueInfo::expected(shown.queue, shown.applied_index)
+    }
+
+    /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who lost a
+    /// permission.
+    ///
+    /// # Errors
+    /// Same as [`Queues::show`].
+    pub async fn check(&self, name: &str) -> Result<QueueCheck, Error> {
+        let request =
+            v1::ShowQueueRequest { namespace: self.calls.namespace(), name: name.to_owned(), check: true };
+        let v1::ShowQueueResponse { warnings, forwarded_from, .. } = self.calls.read(request).await?;
+        Ok(QueueCheck { warnings, forwarded_from })
     }
 
     /// Deletes a queue and all its messages.

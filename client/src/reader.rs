@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_proto::v1;
@@ -44,7 +44,8 @@ pub struct StoredMessage {
     /// retention, superseded messages are not listed, where they can be distinguished from messages deleted
     /// for another reason.
     pub missing: Vec<Range<u64>>,
-    /// Id, key, subject, headers and other metadata.
+    /// Id, key, subject, headers and other metadata. A rescheduled message has its current time in
+    /// `deliver_at`.
     pub meta: Meta,
     /// MIME type of the body; empty means unspecified.
     pub content_type: String,
@@ -143,7 +144,7 @@ impl Reader {
     }
 
     fn take(&mut self, stored: v1::StoredMessage) -> Result<StoredMessage, Error> {
-        let v1::StoredMessage { position, published_at_ms, message } = stored;
+        let v1::StoredMessage { position, published_at_ms, message, due_at_ms } = stored;
         let mut missing = Vec::new();
         while let Some(range) = self.missing.pop_front_if(|range| range.start < position) {
             missing.push(range);
@@ -152,8 +153,14 @@ impl Reader {
             self.request.count -= 1;
             self.ended = self.request.count == 0;
         }
-        let (meta, body, content_type) =
+        let (mut meta, body, content_type) =
             decode(message).map_err(|e| Error::Protocol(format!("message {position} is malformed: {e}")))?;
+        let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+        let as_published = meta.delay.map(|delay| at(published_at_ms) + delay).or(meta.deliver_at);
+        // A time that had passed at the publish counts as the time of the publish.
+        if due_at_ms != 0 && as_published.is_some_and(|time| time.max(at(published_at_ms)) != at(due_at_ms)) {
+            (meta.delay, meta.deliver_at) = (None, Some(at(due_at_ms)));
+        }
         Ok(StoredMessage { position, published_at_ms, missing, meta, content_type, body })
     }
 

@@ -19,8 +19,11 @@ use crate::message::Message;
 use crate::queue::Queue;
 use crate::transaction::Transaction;
 
-/// Name of the header that carries the KV key for the reply.
+/// Name of the header that carries the KV key for the reply. The key must begin with `reply/`.
 pub const REPLY_TO: &str = "quorate-reply-to";
+
+/// Reply keys begin with this. A publisher cannot make a consumer write any other key.
+const PREFIX: &str = "reply/";
 
 /// How long an answer is kept for who asked: longer than anybody who is still waiting looks away.
 const KEPT: Duration = Duration::from_secs(60);
@@ -70,7 +73,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
         let (core, end) = (self.core(), Instant::now() + at_most);
         let mut drawn = [0; 16];
         core.calls.router.random().fill(&mut drawn);
-        let key = format!("reply/{}", drawn.map(|byte| format!("{byte:02x}")).concat());
+        let key = format!("{PREFIX}{}", drawn.map(|byte| format!("{byte:02x}")).concat());
         let message = message.header(REPLY_TO, key.clone()).ttl(at_most);
         Transaction::new(core.clone()).publish(self, message).commit().await?;
         let left = end.saturating_duration_since(Instant::now());
@@ -87,18 +90,31 @@ impl<T> Delivery<T> {
 
     fn reply_to(&self) -> Option<&str> {
         let header = self.meta.headers.iter().rfind(|(name, _)| name == REPLY_TO)?;
-        std::str::from_utf8(&header.1).ok()
+        std::str::from_utf8(&header.1).ok().filter(|key| key.starts_with(PREFIX))
     }
 }
 
 impl Transaction {
     /// Acknowledges a request and replies with a JSON value of at most 64 KiB. The transaction fails if the
-    /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged.
+    /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged, and so
+    /// is one that names a key outside `reply/`.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
         let acked = self.ack(delivery);
         match delivery.reply_to() {
             Some(key) => acked.require_absent(key).put_json_for(key, answer, Some(KEPT)),
             None => acked,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_reply_key_gets_a_reply() {
+        let asks =
+            |key: &'static str| Delivery::<u8>::by_hand(Message::new(1).header(REPLY_TO, key)).wants_reply();
+        assert!(asks("reply/1f") && !asks("order/7/paid") && !asks("replyx"));
     }
 }

@@ -1,5 +1,6 @@
 //! Cron schedules, which publish a message exactly once per occurrence.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -98,7 +99,8 @@ impl Schedules {
 
     /// Creates or replaces a schedule. Safe to call at every startup: the next occurrence is unchanged unless
     /// the expression or time zone changes. The message is limited to 60 KiB and cannot have an id or a
-    /// delivery time.
+    /// delivery time. The schedule publishes only while the user may publish to the queue; see
+    /// [`Schedules::problems`].
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED` or `NO_SPACE`;
@@ -133,19 +135,32 @@ impl Schedules {
         self.calls.change(request).await.map(drop)
     }
 
-    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name.
+    /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name. A
+    /// message is empty unless the user set it or may read the queue.
     ///
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<Schedule>, Error> {
+        self.all().await?.into_iter().map(schedule_in).collect()
+    }
+
+    /// The listed schedules that cannot publish, by name, each with the cause: a missing queue, an owner who
+    /// lost the permission, or the refusal of the last attempt.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`].
+    pub async fn problems(&self) -> Result<BTreeMap<String, String>, Error> {
+        let failing = self.all().await?.into_iter().filter(|schedule| !schedule.problem.is_empty());
+        Ok(failing.map(|schedule| (schedule.name, schedule.problem)).collect())
+    }
+
+    async fn all(&self) -> Result<Vec<v1::Schedule>, Error> {
         let (mut found, mut after) = (Vec::new(), String::new());
         loop {
             let request = v1::ListSchedulesRequest { namespace: self.calls.namespace(), after };
             let page = self.calls.read(request).await?;
             after = page.schedules.last().map(|last| last.name.clone()).unwrap_or_default();
-            for schedule in page.schedules {
-                found.push(schedule_in(schedule)?);
-            }
+            found.extend(page.schedules);
             if !page.more || after.is_empty() {
                 return Ok(found);
             }
@@ -154,7 +169,7 @@ impl Schedules {
 }
 
 fn schedule_in(schedule: v1::Schedule) -> Result<Schedule, Error> {
-    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms } = schedule;
+    let v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, .. } = schedule;
     let (meta, value, _) = decode(message).map_err(|e| Error::WrongType {
         what: format!("the message of the schedule {name:?}"),
         problem: e.to_string(),

@@ -12,5 +12,5 @@ pub use cluster::{
 };
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
-pub use queue::{CreatedQueue, QueueInfo, QueueStat};
+pub use queue::{CreatedQueue, QueueCheck, QueueInfo, QueueStat};
 pub use subscription::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};

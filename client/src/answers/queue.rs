@@ -34,6 +34,26 @@ pub struct QueueInfo {
     pub stat: Option<QueueStat>,
 }
 
+/// Result of [`crate::Queues::check`].
+///
+/// ```no_run
+/// # use quorate_client::{Client, Error};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// for warning in client.queues().check("orders").await?.warnings {
+///     eprintln!("{warning}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueCheck {
+    /// Forward rules and routes that do not work as they are set, described for people.
+    pub warnings: Vec<String>,
+    /// Queues that forward to this one, if the user has a permission on them.
+    pub forwarded_from: Vec<String>,
+}
+
 /// Result of [`crate::Queues::create`].
 ///
 /// ```no_run

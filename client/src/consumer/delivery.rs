@@ -49,6 +49,9 @@ pub struct Delivery<T> {
     pub content_type: String,
     /// The decoded body.
     pub value: T,
+    /// Time left on the lease when the leader sent the message.
+    #[deprecated = "use the method `lease_left`, which is up to date"]
+    pub lease_left: Duration,
     pub(super) lease: Held,
 }
 
@@ -65,11 +68,22 @@ impl<T> Delivery<T> {
     /// delivery.ack_later();
     /// ```
     #[doc(alias = "mock")]
+    #[expect(deprecated, reason = "it sets every field")]
     pub fn by_hand(message: impl Into<Message<T>>) -> Self {
         let Message { value, meta } = message.into();
         let lease = Held::new(1, 1, meta.key.clone(), Arc::new(Common::by_hand()));
         let (position, token, attempt) = (1, 1, 1);
-        Self { position, token, attempt, published_at_ms: 0, meta, content_type: String::new(), value, lease }
+        Self {
+            position,
+            token,
+            attempt,
+            published_at_ms: 0,
+            lease_left: Duration::MAX,
+            meta,
+            content_type: String::new(),
+            value,
+            lease,
+        }
     }
 
     /// Name of the source queue.
@@ -222,10 +236,12 @@ impl<T> Delivery<T> {
     }
 
     /// The same delivery, with something made of its body.
+    #[expect(deprecated, reason = "it moves every field")]
     pub(super) fn map<U>(self, with: impl FnOnce(T) -> U) -> Delivery<U> {
-        let Self { position, token, attempt, published_at_ms, meta, content_type, value, lease } = self;
+        let Self { position, token, attempt, published_at_ms, lease_left, meta, content_type, value, lease } =
+            self;
         let value = with(value);
-        Delivery { position, token, attempt, published_at_ms, meta, content_type, value, lease }
+        Delivery { position, token, attempt, published_at_ms, lease_left, meta, content_type, value, lease }
     }
 
     /// Where it was leased.

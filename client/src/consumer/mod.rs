@@ -240,11 +240,23 @@ impl<T, C: Codec<T>> Consumer<T, C> {
     }
 
     /// The delivery with its body as it is.
+    #[expect(deprecated, reason = "it sets every field")]
     fn raw(&self, delivery: v1::Delivery) -> Result<Delivery<Bytes>, ReceiveError> {
-        let v1::Delivery { position, token, attempt, published_at_ms, message, .. } = delivery;
+        let v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message } = delivery;
+        let lease_left = Duration::from_millis(lease_left_ms);
         let of = |meta: Meta, content_type, value| {
             let lease = Held::new(position, token, meta.key.clone(), self.common.clone());
-            Delivery { position, token, attempt, published_at_ms, meta, content_type, value, lease }
+            Delivery {
+                position,
+                token,
+                attempt,
+                published_at_ms,
+                lease_left,
+                meta,
+                content_type,
+                value,
+                lease,
+            }
         };
         match decode(message.clone()) {
             Ok((meta, body, content_type)) => Ok(of(meta, content_type, body)),

@@ -145,7 +145,11 @@ impl Retain {
         Self { latest_per_key: true, ..Self::default() }
     }
 
-    fn to_wire(self) -> Result<v1::Retain, Error> {
+    /// The protocol's form of the policy.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if a limit is zero.
+    pub fn to_wire(&self) -> Result<v1::Retain, Error> {
         Ok(v1::Retain {
             until_done: self.until_done,
             for_ms: millis("retain", self.age)?,

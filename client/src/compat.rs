@@ -1,0 +1,30 @@
+//! Former names of public items.
+
+use crate::{Client, DeliveryOrder, Kv, KvEntry};
+
+/// Former name of [`DeliveryOrder`].
+#[deprecated = "use `DeliveryOrder`"]
+pub type Order = DeliveryOrder;
+
+/// Former name of [`Kv`].
+#[deprecated = "use `Kv`"]
+pub type State = Kv;
+
+/// Former name of [`KvEntry`].
+#[deprecated = "use `KvEntry`"]
+pub type StateEntry = KvEntry;
+
+/// The generated protocol types. The client's methods take and return its own types.
+#[deprecated = "use the types of this crate, or depend on `quorate-proto`"]
+pub mod wire {
+    #[doc(no_inline)]
+    pub use quorate_proto::v1::*;
+}
+
+impl Client {
+    /// Former name of [`Client::kv`].
+    #[deprecated = "use `Client::kv`"]
+    pub fn state(&self) -> Kv {
+        self.kv()
+    }
+}
