@@ -88,7 +88,7 @@ fn queues_are_created_listed_shown_and_deleted() {
     );
 
     let shown = cluster.json(&["queue", "show", "orders"]);
-    assert_keys(&shown, &[&QUEUE_KEYS[..], &["stat"]].concat());
+    assert_keys(&shown, &[&QUEUE_KEYS[..], &["stat", "consumers"]].concat());
     assert_keys(&shown["stat"], &STAT_KEYS);
     assert_says(&cluster.quorate(&["queue", "show", "orders"]).ok().stdout, &["orders", "total", "LENGTH"]);
 

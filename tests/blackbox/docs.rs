@@ -143,8 +143,8 @@ fn limits_of_commands() -> Vec<String> {
         format!("Credit | {}", grouped(l::CREDIT_MAX.into())),
         format!(
             "Settle | {} ranges, {} messages, {} bytes per reason",
-            n(l::SETTLE_RANGES_MAX),
-            grouped(l::SETTLE_MESSAGES_MAX),
+            n(l::SETTLE_REQUEST_RANGES_MAX),
+            grouped(l::SETTLE_REQUEST_MESSAGES_MAX),
             l::REASON_BYTES_MAX
         ),
         format!("Retry delay | {} days", l::BACKOFF_MS_MAX / (24 * 60 * 60 * 1000)),

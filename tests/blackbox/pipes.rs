@@ -219,13 +219,16 @@ fn a_copy_is_like_its_original_and_there_once() {
     assert_eq!(cluster.stat("to", "delayed"), 1, "it is due when the original is");
     assert_eq!(said(&cluster, "to", "default"), said(&cluster, "from", "default"));
 
-    assert_eq!(copy(&[]), "0 messages copied; messages up to position 4 were copied earlier\n");
+    assert_eq!(copy(&[]), "0 messages copied; resumed after position 4, where an earlier run ended\n");
     cluster.quorate(&["publish", "from", "five", "--key", "k"]).ok();
-    assert_eq!(copy(&[]), "1 message copied; messages up to position 4 were copied earlier\n");
+    assert_eq!(copy(&[]), "1 message copied; resumed after position 4, where an earlier run ended\n");
     // What has another key has its own progress; what the other queue has under an id is not stored again.
     cluster.quorate(&["publish", "to", "other", "--id", "i"]).ok();
     assert_eq!(copy(&["--key", "k", "--to", "4"]), "0 messages copied, 1 skipped as duplicates by id\n");
-    assert_eq!(copy(&["--key", "k"]), "1 message copied; messages up to position 1 were copied earlier\n");
+    assert_eq!(
+        copy(&["--key", "k"]),
+        "1 message copied; resumed after position 1, where an earlier run ended\n"
+    );
     assert_eq!(copy(&["--progress", "mine", "--since", "1h", "--key", "j"]), "2 messages copied\n");
     assert_eq!(copy(&["--progress", "late", "--since", "0"]), "0 messages copied\n");
 

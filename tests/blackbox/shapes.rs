@@ -3,6 +3,8 @@
 //! A shape names its keys with their types. A key that ends in `?` may be missing, and has to be there once
 //! among the objects of its verb; a type that ends in `|null` may be null.
 
+#[path = "../released/check.rs"]
+mod released;
 mod shape;
 
 use std::collections::BTreeSet;
@@ -34,7 +36,8 @@ const NAMESPACE: &str = "name:text queues:number subscriptions:number consumers:
                          bytes:number quotas:@quotas";
 const ENTRY: &str = "key:text version:number value?:text value_base64?:text expires_at?:time";
 /// A schedule.
-const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_missed:bool next_at:text last_at:text|null key:text body:text";
+const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_missed:bool next_at:text last_at:text|null key:text body:text \
+                        problem?:text";
 
 /// A verb, the shape of its objects, and commands that show all of it.
 type Pinned = (&'static str, String, &'static [&'static str]);
@@ -43,6 +46,12 @@ fn verbs() -> Vec<Pinned> {
     // From the first user on only its token is let in, so they come last.
     let before = [of_queues(), of_subscriptions(), of_messages(), of_some_messages(), of_the_rest()].concat();
     [before, of_operations(), of_namespaces(), of_users()].concat()
+}
+
+#[test]
+fn the_released_keys_are_there() {
+    let lines = verbs().into_iter().flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
+    released::assert_kept("json", lines);
 }
 
 fn text(parts: &[&str]) -> String {
@@ -56,11 +65,16 @@ fn of_queues() -> Vec<Pinned> {
             text(&[SETTINGS, QUEUE, "created:bool"]),
             &[
                 "queue create plain",
+                "queue create newest --retain latest-per-key",
                 "queue create full --order key --max-attempts 3 --max-lag 9 --filter a.> --filter-header a=b --forward exhausted,parked,expired,dropped=plain",
             ],
         ),
         ("queue list", text(&[SETTINGS, QUEUE, "stat?:@stat"]), &["queue list"]),
-        ("queue show", text(&[SETTINGS, QUEUE, "stat:@stat"]), &["queue show orders", "queue show full"]),
+        (
+            "queue show",
+            text(&[SETTINGS, QUEUE, "stat:@stat consumers:number"]),
+            &["queue show orders", "queue show full"],
+        ),
         ("queue update", "name:text updated:bool".into(), &["queue update orders --ttl 1h"]),
         ("queue purge", "name:text purged:bool".into(), &["queue purge payments"]),
         ("queue delete", "name:text deleted:bool".into(), &["queue delete shipping"]),
@@ -86,7 +100,7 @@ fn of_subscriptions() -> Vec<Pinned> {
             "sub show",
             text(&[
                 SETTINGS,
-                "name:text paused:bool revision:number stat:@stat acknowledged:number failed:number expired:number discarded:number dropped:number forwarded:number not_forwarded:number",
+                "name:text paused:bool revision:number stat:@stat consumers:number acknowledged:number failed:number expired:number discarded:number dropped:number forwarded:number not_forwarded:number",
             ]),
             &["sub show orders billing", "sub show orders full"],
         ),
@@ -124,9 +138,10 @@ fn of_messages() -> Vec<Pinned> {
             "peek",
             text(&[
                 MESSAGE,
-                "state:text with_key?:bool attempt:number token?:number consumer?:text due_at?:time failures?:list-@failure",
+                "state:text with_key?:bool attempt:number token?:number consumer?:text due_at?:time at?:time ttl?:text failures?:list-@failure",
             ]),
             &[
+                "peek later",
                 "peek orders",
                 "peek orders --sub billing",
                 "peek bytes",
@@ -141,7 +156,7 @@ fn of_messages() -> Vec<Pinned> {
             "copied:number duplicates:number position:number".into(),
             &["copy bytes copies", "copy bytes copies"],
         ),
-        ("read", text(&[MESSAGE, "missing?:list-@range"]), &["read orders", "read bytes", "read gap", "read ranked"]),
+        ("read", text(&[MESSAGE, "missing?:list-@range at?:time ttl?:text"]), &["read later", "read orders", "read bytes", "read gap", "read ranked"]),
         (
             "explain",
             "kind:text since?:time position?:number key?:text key_base64?:text consumer?:text until?:time count?:number"
@@ -201,7 +216,7 @@ fn of_some_messages() -> Vec<Pinned> {
 fn of_the_rest() -> Vec<Pinned> {
     vec![
         ("transact", "positions:list-number versions:list-number".into(), &["transact --publish orders=m --put order/9=v"]),
-        ("schedule create", SCHEDULE.into(), &["schedule create often orders m --cron @hourly"]),
+        ("schedule create", SCHEDULE.into(), &["schedule create often orders m --cron @hourly", "schedule create keyless newest m --cron @hourly"]),
         ("schedule list", SCHEDULE.into(), &["schedule list"]),
         ("schedule delete", "name:text".into(), &["schedule delete often"]),
         ("kv put", "key:text version:number".into(), &["kv put order/3 v --ttl 1h"]),
@@ -260,6 +275,11 @@ fn of_operations() -> Vec<Pinned> {
             "cluster restore",
             "name:text cluster_id:text former_cluster_id:text index:number time:time".into(),
             &["cluster restore {dir}/backup --data-dir {dir}/restored"],
+        ),
+        (
+            "cluster convert",
+            "name:text cluster_id:text former_cluster_id:text index:number time:time".into(),
+            &["cluster convert {dir}/old/n1 {dir}/old/n2 --data-dir {dir}/converted"],
         ),
         (
             "inspect",
@@ -411,7 +431,7 @@ for queue in many others; do
     seq 1 3 | quorate publish $queue --file -
     quorate receive $queue --count 3 --park
 done
-quorate publish later m --id one --delay 1h
+quorate publish later m --id one --delay 1h --ttl 1h
 quorate publish gap first
 quorate publish gap cancelled --delay 1h
 quorate publish gap last
@@ -423,6 +443,7 @@ quorate receive stuck --count 1 --park
 "#;
 
 fn more(cluster: &Cluster) -> impl Sized {
+    crate::convert::unpack("stopped", cluster.dir());
     Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE]).env("QUORATE", QUORATE.as_ref()).run().ok();
     let (client, runtime) = (cluster.client(s(30)), runtime());
     let no_text = || Bytes::from_static(&[0xff, 0xfe]);

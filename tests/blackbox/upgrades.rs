@@ -1,5 +1,6 @@
 //! Two programs in one cluster, and the data directories that former programs have left.
 
+use std::path::Path;
 use std::process::Command;
 
 use quorate_machine::Versions;
@@ -36,17 +37,18 @@ fn under_load_an_upgrade_can_be_undone_until_it_is_finalized() {
     load.gap(|| drop(cluster.quorate(&["cluster", "upgrade", "finalize"]).ok()));
     until_state(&cluster, "done");
     install(&mut cluster, 0, QUORATE);
-    cluster.node(0).start_in_vain().fails(7, &["version 2"]);
+    cluster.node(0).start_in_vain().fails(7, &[&format!("version {}", Versions::OWN.writes + 1)]);
     cluster.node(0).set_program(&[&next]);
     load.gap(|| cluster.restart(0));
     load.judge(&cluster);
 }
 
-/// `QUORATE_GOLDEN=write` adds the directory of a new version. One that is there is never written again.
+/// `QUORATE_GOLDEN=write` adds the directory and backup of a new version. One that is there is never written again.
 #[test]
 fn a_node_starts_from_the_data_of_each_version_that_it_reads() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {
         let archive = root().join(format!("tests/blackbox/golden/v{version}.data.tar.gz"));
+        let backup = root().join(format!("tests/blackbox/golden/v{version}.backup")).display().to_string();
         let mut cluster = Cluster::prepare(1, &[]);
         let tar = |cluster: &Cluster, how: &[&str]| {
             let done =
@@ -69,6 +71,7 @@ fn a_node_starts_from_the_data_of_each_version_that_it_reads() {
             cluster.node(0).stop();
             cluster.start_all();
             run(&cluster, "publish q logged");
+            cluster.quorate(&["cluster", "backup", &backup]).ok();
             cluster.kill(0);
             tar(&cluster, &["--numeric-owner", "--remove-files", "-Sczf"]);
         }
@@ -80,5 +83,61 @@ fn a_node_starts_from_the_data_of_each_version_that_it_reads() {
         assert!(
             run(&cluster, "parked list q").contains("broken") && run(&cluster, "kv get k").contains("kept")
         );
+        assert_eq!(cluster.quorate(&["cluster", "version", "-o", "json"]).ok().json()["active"], version);
+        // The backup of version 1 has other contents: see `backups.rs`.
+        if version > 1 {
+            let mut cluster = Cluster::prepare(1, &[]);
+            cluster.quorate(&["cluster", "restore", &backup, "--data-dir", &cluster.path("n1")]).ok();
+            cluster.start_all();
+            assert_eq!(run(&cluster, "receive q --count 2 --body"), "flushed\nlogged\n");
+        }
     }
+}
+
+/// Builds a released commit once, unoptimised, and returns its program.
+fn released(commit: &str) -> String {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("released-{commit}"));
+    let script = r#"mkdir -p "$2" && git archive "$1" | tar -x -C "$2" && cd "$2" &&
+        sed -i '/^\[profile/,$d' Cargo.toml &&
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target"#;
+    let program = dir.join("target/debug/quorate");
+    if !program.exists() {
+        let built =
+            Command::new("sh").args(["-c", script, "sh", commit]).arg(&dir).current_dir(root()).status();
+        assert!(built.is_ok_and(|status| status.success()), "building {commit} needs the git history");
+    }
+    program.display().to_string()
+}
+
+#[test]
+#[ignore = "full tier: builds a release"]
+fn a_cluster_of_the_first_release_with_segments_is_upgraded_under_load() {
+    let (old, mut cluster) = (released("8c615c6"), Cluster::prepare(3, &[]));
+    (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
+    cluster.start_all();
+    let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>());
+    run(&cluster, "queue create dead").ok();
+    run(&cluster, "queue create ring --max-length 1 --on-full drop-oldest --forward dropped=dead").ok();
+    run(&cluster, "schedule create often ring tick --cron *\t*\t*\t*\t*\t*").ok();
+    let load = Load::start(&cluster, &cluster.endpoints());
+    for (program, state) in [(QUORATE, "ready"), (&old, "done"), (QUORATE, "ready")] {
+        for node in 0..3 {
+            assert_eq!(cluster.node(node).stop(), 0);
+            cluster.node(node).set_program(&[program]);
+            load.gap(|| cluster.restart(node));
+            // What version 2 treats otherwise: both releases must still agree on it.
+            run(&cluster, "publish ring x --header forwarded-for=shop").ok();
+            run(&cluster, "schedule create daily ring x --cron @daily").ok();
+        }
+        until_state(&cluster, state);
+    }
+    run(&cluster, "user create a:b --admin --token t").fails(2, &["finalize"]);
+    load.gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
+    let forwarded = cluster.stat("dead", "length");
+    until("the schedule and the rule go on", s(30), || {
+        (cluster.stat("dead", "length") > forwarded).then_some(())
+    });
+    run(&cluster, "schedule delete often").ok();
+    load.judge(&cluster);
+    crate::harness::Command::of(&old, &cluster.endpoints(), &["queue", "show", "ring"]).run().ok();
 }

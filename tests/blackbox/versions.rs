@@ -1,10 +1,11 @@
-//! A node that meets what its program cannot read ends and says so. There is one version so far, so a
+//! A node that meets what its program cannot read ends and says so. A
 //! stand-in for a leader of a later program speaks to real nodes here; clusters of two programs run in
 //! `upgrades.rs` and in the simulator.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_machine::FORMAT_VERSION as OWN;
 use quorate_machine::command::{Batch, Op, RaiseVersion, Tick};
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::peer_client::PeerClient;
@@ -112,7 +113,11 @@ fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
     let first_term = stand_in.term;
     let first = format!("the entry at index {}", stand_in.last.index + 1);
     let later: [(u32, Vec<u8>, &str); 3] = [
-        (1, batch(2, vec![Op::Tick(Tick {})]), "it has format version 2, but this build supports version 1"),
+        (
+            1,
+            batch(99, vec![Op::Tick(Tick {})]),
+            "it has format version 99, but this build supports versions 1 to",
+        ),
         (9, Vec::new(), "a kind unknown to this build"),
         (2, b"\x7a\x01\x00".to_vec(), "fields unknown to this build"),
     ];
@@ -177,11 +182,11 @@ fn a_version_that_is_not_read_is_the_end() {
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     stand_in.says_version(1);
     assert!(cluster.node(follower).is_running());
-    stand_in.says_version(2);
+    stand_in.says_version(99);
     let ended = cluster.node(follower).wait_end(s(30));
     ended.fails(
         UNREADABLE,
-        &["the cluster's data cannot be read", "it has format version 2", "upgrade this node"],
+        &["the cluster's data cannot be read", "it has format version 99", "upgrade this node"],
     );
     drop(cluster);
 
@@ -189,8 +194,10 @@ fn a_version_that_is_not_read_is_the_end() {
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     let _ = stand_in.send(1, batch(1, vec![Op::RaiseVersion(RaiseVersion { to: 7 })]));
     let ended = cluster.node(follower).wait_end(s(30));
-    ended
-        .fails(UNREADABLE, &["it raises the cluster to format version 7, but this build supports version 1"]);
+    ended.fails(
+        UNREADABLE,
+        &["it raises the cluster to format version 7, but this build supports versions 1 to"],
+    );
 }
 
 /// `quorate cluster version`, and who is not taken in.
@@ -202,16 +209,17 @@ fn the_versions_of_the_members_are_shown_and_an_unfit_node_is_not_taken_in() {
     assert_eq!(names, ["n1", "n2", "n3"]);
     for line in &shown {
         let figures = ["reads_from", "reads_to", "writes", "active"].map(|key| line[key].as_u64());
-        assert_eq!(figures, [Some(1); 4]);
+        assert_eq!(figures, [1, OWN, OWN, OWN].map(|version| Some(version.into())));
     }
     // There is nothing to raise to.
     let raised = cluster.quorate(&["cluster", "version", "--raise"]).ok().stdout;
     let lines: Vec<Vec<&str>> = raised.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(lines[0], ["NAME", "ID", "READS", "WRITES", "ACTIVE"]);
-    assert_eq!(lines[1], ["n1", "1", "1", "1", "1"]);
+    assert_eq!(lines[1], format!("n1 1 1 to {OWN} {OWN} {OWN}").split(' ').collect::<Vec<_>>());
     let client = cluster.client(s(10));
     let runtime = runtime();
-    let refused = runtime.block_on(client.cluster().raise_version(Some(2))).expect_err("nobody reads it");
+    let refused =
+        runtime.block_on(client.cluster().raise_version(Some(OWN + 1))).expect_err("nobody reads it");
     assert_eq!(refused.reason().map(|reason| reason.to_string()).as_deref(), Some("VERSION_NOT_READ"));
 
     let transport: Arc<dyn Transport> = Arc::new(Tcp);
@@ -221,13 +229,15 @@ fn the_versions_of_the_members_are_shown_and_an_unfit_node_is_not_taken_in() {
         incarnation: Bytes::from_static(&[4; 16]),
         peer_addr: "127.0.0.1:1".into(),
         client_addr: "127.0.0.1:2".into(),
-        versions: Some(wire::Versions { reads_from: 2, reads_to: 3, writes: 3 }),
+        versions: Some(wire::Versions { reads_from: 98, reads_to: 99, writes: 99 }),
     };
     let answer = runtime.block_on(async { peers::client(&transport, &leader).join(request).await });
     let status = answer.expect_err("it is not taken in");
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
     assert!(
-        status.message().contains("the node supports versions 2 to 3, but the cluster is at version 1"),
+        status
+            .message()
+            .contains(&format!("supports versions 98 to 99, but the cluster is at version {OWN}")),
         "{status}"
     );
 }

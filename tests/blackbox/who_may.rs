@@ -74,6 +74,17 @@ fn of_messages() -> Vec<Call> {
             v1::GetKvRequest { keys: vec!["k".into()], ..Default::default() }.encode_to_vec(),
         ),
         ("Kv.List", Permitted, Vec::new()),
+        (
+            "State.Await",
+            Permitted,
+            v1::AwaitKvRequest { key: "k".into(), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "State.Get",
+            Permitted,
+            v1::GetKvRequest { keys: vec!["k".into()], ..Default::default() }.encode_to_vec(),
+        ),
+        ("State.List", Permitted, Vec::new()),
         ("Producer.List", Permitted, Vec::new()),
         ("Producer.Publish", Permitted, publish.encode_to_vec()),
         (

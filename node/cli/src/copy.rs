@@ -23,7 +23,8 @@ Examples:
 
 A copy keeps the key, id, headers, subject, priority and delivery time of the
 original. Its TTL restarts. A message is skipped if the target queue already
-has one with the same id.
+has one with the same id. Cancelled and expired messages are copied too, while
+the source still stores them.
 
 Running the command again resumes after the last copied message, even after a
 crash. Progress is stored in the key-value store under copy/FROM/TO, or
@@ -66,14 +67,22 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         copying = copying.rate(rate);
     }
     let excerpt = Arc::new(args.excerpt);
-    let ends = Arc::clone(&excerpt);
-    copying = copying.filter(move |stored| excerpt.takes(stored));
+    let (takes, ends, mut is_noted) = (Arc::clone(&excerpt), Arc::clone(&excerpt), false);
+    copying = copying.filter(move |stored| {
+        let meta = &stored.meta;
+        if (meta.delay.is_some() || meta.deliver_at.is_some() || meta.ttl.is_some()) && !is_noted {
+            eprintln!("note: cancelled and expired messages are copied too, and TTLs restart");
+            is_noted = true;
+        }
+        takes.takes(stored)
+    });
     copying = copying.take_while(move |stored| !ends.is_over_at(stored));
     let ended = match copying.run_until(stop.asked()).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::new("interrupted", "")),
         Err(error) => Err(failure(error)),
     };
+    copying.missed().iter().filter_map(|gap| excerpt.part_of(gap)).for_each(|gap| crate::read::note(&gap));
     let copied = copying.copied();
     match ended {
         Err(failure) if copied == Copied::default() => return Err(failure),
@@ -126,7 +135,10 @@ fn report(copied: Copied, output: Format) -> Result<(), Failure> {
         line.push_str(&format!(", {} skipped as duplicates by id", copied.duplicates));
     }
     if copied.position_before > 0 {
-        line.push_str(&format!("; messages up to position {} were copied earlier", copied.position_before));
+        line.push_str(&format!(
+            "; resumed after position {}, where an earlier run ended",
+            copied.position_before
+        ));
     }
     print_line(&line)
 }

@@ -1,11 +1,11 @@
 //! `quorate grant add|remove`: manages user permissions.
 
-use quorate_client::{Grant, Permission, Resource};
+use quorate_client::{Client, Grant, Permission, Resource};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
-use super::output::print_done;
+use super::output::{print_done, warn};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -64,18 +64,66 @@ impl Of {
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let (Cmd::Add(args) | Cmd::Remove(args)) = &subcommand;
-    let (users, permissions) = (args.options.client()?.users(), args.permissions.clone());
-    let grant = Grant { resource: args.of.resource(), ..Grant::queue(&args.pattern, permissions) };
-    match &subcommand {
-        Cmd::Add(_) => users.grant(&args.user, grant).await?,
-        Cmd::Remove(_) => users.revoke(&args.user, grant).await?,
-    }
-    let what = if matches!(subcommand, Cmd::Add(_)) {
-        "was granted the permissions"
-    } else {
-        "had the permissions revoked"
+    let client = args.options.client()?;
+    let grant =
+        Grant { resource: args.of.resource(), ..Grant::queue(&args.pattern, args.permissions.clone()) };
+    let what = match &subcommand {
+        Cmd::Add(_) => {
+            client.users().grant(&args.user, grant).await.map(|()| "was granted the permissions")?
+        }
+        Cmd::Remove(_) => remove(&client, &args.user, grant).await?,
     };
     print_done(&args.user, what, args.options.output)
+}
+
+/// Removing what is not there succeeds, so that a script can be repeated, but it is never silent.
+async fn remove(client: &Client, user: &str, grant: Grant) -> Result<&'static str, Failure> {
+    let users = client.users().list().await?;
+    let before = users.into_iter().find(|one| one.name == user).map_or_else(Vec::new, |one| one.grants);
+    client.users().revoke(user, grant.clone()).await?;
+    let grant = Grant { namespace: client.namespace(), ..grant };
+    let is_same = |one: &Grant| {
+        (&one.namespace, one.resource, &one.pattern) == (&grant.namespace, grant.resource, &grant.pattern)
+    };
+    let mut removed = false;
+    for permission in &grant.permissions {
+        let had = before.iter().any(|one| is_same(one) && one.permissions.contains(permission));
+        removed |= had;
+        if !had {
+            warn(&format!(
+                "{user} had no grant {}",
+                shown(&Grant { permissions: vec![*permission], ..grant.clone() })
+            ));
+        }
+        let gives = |one: &&Grant| match is_same(one) {
+            true => {
+                one.permissions.contains(&Permission::Admin)
+                    && !grant.permissions.contains(&Permission::Admin)
+            }
+            false => overlaps(one, &grant, *permission),
+        };
+        for other in before.iter().filter(gives) {
+            warn(&format!(
+                "{user} still has {permission} on {} through the grant {}",
+                grant.pattern,
+                shown(other)
+            ));
+        }
+    }
+    Ok(if removed { "had the permissions revoked" } else { "is unchanged: there was no such grant" })
+}
+
+/// Whether one grant gives a permission on something that another names.
+fn overlaps(one: &Grant, other: &Grant, permission: Permission) -> bool {
+    let covers = |wide: &str, narrow: &str| match one.resource {
+        Resource::Subject => quorate_terms::pattern::covers(wide, narrow),
+        _ => wide == narrow || wide.strip_suffix('*').is_some_and(|prefix| narrow.starts_with(prefix)),
+    };
+    let names = one.resource == other.resource
+        && (covers(&one.pattern, &other.pattern) || covers(&other.pattern, &one.pattern));
+    let is_there = one.namespace == other.namespace || one.namespace == "*" || other.namespace == "*";
+    is_there
+        && (one.permissions.contains(&Permission::Admin) || one.permissions.contains(&permission) && names)
 }
 
 /// `publish,consume queue order* in shop`.

@@ -34,6 +34,9 @@ pub(super) fn message(position: u64, published_at_ms: u64, meta: &Meta, body: &[
     if !meta.subject.is_empty() {
         object.insert("subject".into(), meta.subject.clone().into());
     }
+    if let Some(ttl) = meta.ttl {
+        object.insert("ttl".into(), format!("{}ms", ttl.as_millis()).into());
+    }
     if meta.priority > 0 {
         object.insert("priority".into(), meta.priority.into());
     }

@@ -44,6 +44,8 @@ mod publish;
 mod queue;
 mod read;
 mod receive;
+#[cfg(all(test, feature = "node"))]
+mod released_test;
 mod request;
 mod route;
 mod schedule;
@@ -199,6 +201,7 @@ Examples:
     quorate kv get order/1
 "
     )]
+    #[command(alias = "state")]
     Kv(kv::Cmd),
     /// Show exact message counts for a subscription of a queue.
     Stat(stat::Args),

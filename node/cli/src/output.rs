@@ -21,7 +21,7 @@ pub(super) enum Format {
 pub(super) fn warn(what: &str) {
     let (on, off) = if errors_are_coloured() { ("\x1b[1;33m", "\x1b[0m") } else { ("", "") };
     // If it cannot be said there is nobody to say that to.
-    let _ = writeln!(std::io::stderr().lock(), "{on}warning:{off} {what}");
+    let _ = writeln!(std::io::stderr().lock(), "{on}warning:{off} {}", masked(what));
 }
 
 /// One line of JSON. What could control a terminal is escaped, which changes no value.
@@ -73,4 +73,10 @@ pub(super) fn unwritable(error: &std::io::Error) -> Failure {
         format!("failed to write to standard output: {error}"),
         "check the disk or the program reading it",
     )
+}
+
+/// Says on standard error that a list goes on.
+pub(super) fn note_more(shown: u64) {
+    let _ =
+        writeln!(std::io::stderr().lock(), "note: only the first {shown} are listed; raise --count for more");
 }

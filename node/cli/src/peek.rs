@@ -8,7 +8,7 @@ use super::Failure;
 use super::frame::Frame;
 use super::json::{message, printable};
 use super::options::Options;
-use super::output::{Format, print_json, print_table};
+use super::output::{Format, note_more, print_json, print_table};
 use super::table::table;
 use super::units::rfc3339;
 
@@ -80,8 +80,14 @@ pub(super) async fn parked(
         out.add_row([position, attempt, published, key, body, reason]);
         Ok(())
     });
-    listed.await?;
-    if frame.format == Format::Table { frame.table(&out) } else { Ok(()) }
+    let has_more = listed.await?;
+    if frame.format == Format::Table {
+        frame.table(&out)?;
+    }
+    if has_more {
+        note_more(count);
+    }
+    Ok(())
 }
 
 /// Counts parked messages; `alone`: without those that are parked with their keys only.
@@ -101,6 +107,7 @@ pub(super) async fn count_parked(
     Ok(found)
 }
 
+/// Returns whether there are more than `count`.
 async fn each_parked(
     queues: &Queues,
     queue: &str,
@@ -108,19 +115,19 @@ async fn each_parked(
     which: &Selector,
     count: u64,
     mut each: impl FnMut(&PeekedMessage) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let (mut found, mut from) = (0, 0);
     loop {
         let page = queues.parked(queue, sub, which, from).await?;
         for peeked in &page.messages {
             if found == count {
-                return Ok(());
+                return Ok(true);
             }
             found += 1;
             each(peeked)?;
         }
         if page.next_position == 0 {
-            return Ok(());
+            return Ok(false);
         }
         from = page.next_position;
     }
@@ -137,10 +144,14 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let mut left = args.count;
     let mut out = table(&["POSITION", "STATE", "CONSUMER", "ATTEMPT", "PUBLISHED", "KEY", "BODY"])
         .sparing(&["PUBLISHED", "CONSUMER", "KEY"]);
-    while left > 0 {
-        what.count = u32::try_from(left).unwrap_or(PAGE_MAX).min(PAGE_MAX);
-        let page = queues.peek(&args.queue, &what).await?;
-        left = left.saturating_sub(page.messages.len() as u64);
+    let mut has_more = false;
+    while !has_more {
+        // One more, to learn whether the list goes on.
+        what.count = u32::try_from(left.saturating_add(1)).unwrap_or(PAGE_MAX).min(PAGE_MAX);
+        let mut page = queues.peek(&args.queue, &what).await?;
+        has_more = page.messages.len() as u64 > left;
+        page.messages.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+        left -= page.messages.len() as u64;
         for peeked in &page.messages {
             match args.options.output {
                 Format::Json => print_json(&to_json(peeked))?,
@@ -154,7 +165,13 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         what.from_position = page.next_position;
     }
-    if args.options.output == Format::Table { print_table(&out) } else { Ok(()) }
+    if args.options.output == Format::Table {
+        print_table(&out)?;
+    }
+    if has_more {
+        note_more(args.count);
+    }
+    Ok(())
 }
 
 fn row(peeked: &PeekedMessage) -> [String; 7] {
@@ -184,6 +201,9 @@ fn to_json(peeked: &PeekedMessage) -> Value {
     }
     if let Some(due_at_ms) = peeked.due_at_ms {
         object.insert("due_at".into(), rfc3339(due_at_ms).into());
+        if peeked.state == MessageState::Delayed {
+            object.insert("at".into(), rfc3339(due_at_ms).into());
+        }
     }
     if !peeked.failures.is_empty() {
         let failure = |failure: &MessageFailure| {

@@ -1,6 +1,9 @@
 //! `quorate read`: reads a queue's stored messages like a log, without leasing them.
 
 use std::ops::Range;
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::units::{ms, rfc3339};
 
 use quorate_client::{Start, StoredMessage};
 use serde_json::{Value, json};
@@ -115,7 +118,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn note(missing: &Range<u64>) {
+pub(super) fn note(missing: &Range<u64>) {
     match missing.end - missing.start {
         1 => eprintln!("note: position {} is no longer stored", missing.start),
         _ => eprintln!("note: positions {} to {} are no longer stored", missing.start, missing.end - 1),
@@ -135,6 +138,10 @@ fn show(args: &Args, stored: &StoredMessage) -> Result<(), Failure> {
 
 fn to_json(stored: &StoredMessage) -> Value {
     let mut object = message(stored.position, stored.published_at_ms, &stored.meta, &stored.body);
+    let published = UNIX_EPOCH + Duration::from_millis(stored.published_at_ms);
+    if let Some(due) = stored.meta.delay.map(|delay| published + delay).or(stored.meta.deliver_at) {
+        object.insert("at".into(), rfc3339(due.duration_since(UNIX_EPOCH).map_or(0, ms)).into());
+    }
     if !stored.missing.is_empty() {
         let range = |range: &Range<u64>| json!({ "first": range.start, "last": range.end - 1 });
         object.insert("missing".into(), stored.missing.iter().map(range).collect());

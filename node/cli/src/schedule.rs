@@ -1,5 +1,6 @@
 //! `quorate schedule create|list|delete`: publishes recurring messages on a cron schedule.
 
+use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use super::Failure;
 use super::frame::Frame;
 use super::json::{printable, put_bytes};
 use super::options::Options;
-use super::output::{Format, print_json, print_line};
+use super::output::{Format, print_json, print_line, warn};
 use super::table::table;
 use super::units::header;
 use super::units::rfc3339;
@@ -102,7 +103,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create(args).await,
         Cmd::List(args) => {
             let schedules = args.watch.client(&args.options)?.schedules();
-            let look = async |frame: &mut Frame| list(&schedules.list().await?, frame);
+            let look =
+                async |frame: &mut Frame| list(&schedules.list().await?, &schedules.problems().await?, frame);
             args.watch.show(&args.options, look).await
         }
         Cmd::Delete(args) => {
@@ -125,17 +127,26 @@ async fn create(args: Create) -> Result<(), Failure> {
     }
     let queue = client.raw_queue(&args.queue);
     let put = client.schedules().put(&args.name, &cron, &queue, message).await?;
+    // The schedule is stored, whatever comes of this.
+    let problem = client.schedules().problems().await.unwrap_or_default().remove(&put.name);
+    problem.iter().for_each(|problem| warn(&format!("{} cannot publish: {problem}", put.name)));
     match args.options.output {
-        Format::Json => print_json(&object(&put)),
+        Format::Json => print_json(&object(&put, problem.as_ref())),
         Format::Table => {
             print_line(&format!("{} publishes to {} next at {}", put.name, put.queue, at(put.next)))
         }
     }
 }
 
-fn list(schedules: &[Schedule], frame: &mut Frame) -> Result<(), Failure> {
+fn list(
+    schedules: &[Schedule],
+    problems: &BTreeMap<String, String>,
+    frame: &mut Frame,
+) -> Result<(), Failure> {
     if frame.format == Format::Json {
-        return schedules.iter().try_for_each(|schedule| frame.json(&object(schedule)));
+        return schedules
+            .iter()
+            .try_for_each(|schedule| frame.json(&object(schedule, problems.get(&schedule.name))));
     }
     let mut out = table(&["NAME", "QUEUE", "CRON", "TIME ZONE", "NEXT", "LAST", "BODY"]);
     for schedule in schedules {
@@ -149,7 +160,8 @@ fn list(schedules: &[Schedule], frame: &mut Frame) -> Result<(), Failure> {
             printable(&schedule.message.value, BODY_CHARS),
         ]);
     }
-    frame.table(&out)
+    frame.table(&out)?;
+    problems.iter().try_for_each(|(name, problem)| frame.line(&format!("{name} cannot publish: {problem}")))
 }
 
 fn at(time: Option<SystemTime>) -> String {
@@ -157,7 +169,7 @@ fn at(time: Option<SystemTime>) -> String {
     ms.map_or_else(|| "-".into(), |ms| rfc3339(u64::try_from(ms).unwrap_or(u64::MAX)))
 }
 
-fn object(schedule: &Schedule) -> Value {
+fn object(schedule: &Schedule, problem: Option<&String>) -> Value {
     let Schedule { name, cron, queue, message, next, last } = schedule;
     let mut object = Map::new();
     object.insert("name".into(), name.as_str().into());
@@ -169,5 +181,6 @@ fn object(schedule: &Schedule) -> Value {
     object.insert("last_at".into(), last.map(|_| at(*last)).into());
     put_bytes(&mut object, "key", &message.meta.key);
     put_bytes(&mut object, "body", &message.value);
+    object.extend(problem.map(|problem| ("problem".into(), problem.as_str().into())));
     Value::Object(object)
 }

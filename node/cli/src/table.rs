@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Attribute, Color, ContentArrangement, presets};
 
-use super::terminal::{coloured, masked};
+use super::terminal::{coloured, controls};
 
 /// `--wide` was given: one command line is one process.
 static WIDE: AtomicBool = AtomicBool::new(false);
@@ -40,10 +40,15 @@ pub(super) fn verdict(text: &str, good: bool) -> Cell {
     Cell { good: Some(good), ..text.into() }
 }
 
+/// A cell of several lines. A line break within a text never starts one, since it could forge a row.
+pub(super) fn lines(lines: impl Iterator<Item = String>) -> Cell {
+    Cell { text: lines.map(|line| Cell::from(line).text).collect::<Vec<_>>().join("\n"), good: None }
+}
+
 impl From<&str> for Cell {
     fn from(text: &str) -> Self {
         // Whoever published a message, or named a session, chose what stands here.
-        Self { text: masked(text).into_owned(), good: None }
+        Self { text: text.replace(controls, "·"), good: None }
     }
 }
 
@@ -118,6 +123,6 @@ mod tests {
     fn nobody_controls_the_terminal() {
         let mut some = table(&["KEY"]);
         some.add_row(["a\x1b[31mb\u{9b}2J\nc"]);
-        assert_eq!(some.text(80), " KEY\n a·[31mb·2J\n c");
+        assert_eq!(some.text(80), " KEY\n a·[31mb·2J·c");
     }
 }

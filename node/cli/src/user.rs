@@ -111,7 +111,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Delete(args) => {
             args.options.client()?.users().delete(&args.name).await?;
-            print_done(&args.name, "was deleted", args.options.output)
+            print_done(
+                &args.name,
+                "was deleted; any forward rules, routes and schedules of that user stop",
+                args.options.output,
+            )
         }
     }
 }
@@ -142,10 +146,10 @@ async fn list(options: &Options) -> Result<(), Failure> {
         });
         let may = user.grants.iter().map(grant::shown);
         out.add_row([
-            user.name.clone(),
-            if user.has_password { "yes" } else { "no" }.to_owned(),
-            tokens.collect::<Vec<_>>().join("\n"),
-            may.collect::<Vec<_>>().join("\n"),
+            user.name.as_str().into(),
+            if user.has_password { "yes" } else { "no" }.into(),
+            crate::table::lines(tokens),
+            crate::table::lines(may),
         ]);
     }
     print_table(&out)

@@ -43,6 +43,20 @@ impl Shape {
         self.keys.keys()
     }
 
+    /// What a program can rely on, nested objects included.
+    pub(super) fn lines(&self, path: &str) -> Vec<String> {
+        let of_key = |(key, kind): (&String, &Kind)| {
+            let path = format!("{path} .{key}");
+            let inner =
+                kind.name.rsplit_once('@').and_then(|(_, name)| nested(name.trim_end_matches("|null")));
+            let mut lines = inner.map_or_else(Vec::new, |inner| Shape::read(inner).lines(&path));
+            lines.extend((!kind.optional).then(|| format!("{path} always")));
+            lines.push(format!("{path} {}", kind.name));
+            lines
+        };
+        self.keys.iter().flat_map(of_key).collect()
+    }
+
     pub(super) fn problems(&self, value: &Value) -> Vec<String> {
         let Some(object) = value.as_object() else { return vec!["no object".into()] };
         let missing = self.keys.iter().filter(|(key, kind)| !kind.optional && !object.contains_key(*key));
@@ -73,20 +87,30 @@ fn is(value: &Value, kind: &str) -> bool {
         "number" => value.is_number(),
         "bool" => value.is_boolean(),
         "texts" => value.as_object().is_some_and(|all| all.values().all(Value::is_string)),
-        "@forward" => Shape::read(FORWARD).problems(value).is_empty(),
-        "@retain" => Shape::read(RETAIN).problems(value).is_empty(),
-        "@stat" => Shape::read(STAT).problems(value).is_empty(),
-        "@failure" => Shape::read(FAILURE).problems(value).is_empty(),
-        "@range" => Shape::read(RANGE).problems(value).is_empty(),
-        "@quotas" => Shape::read(QUOTAS).problems(value).is_empty(),
         "@tokens" => is(value, "list-@token"),
-        "@token" => Shape::read(TOKEN).problems(value).is_empty(),
         "@grants" => is(value, "list-@grant"),
-        "@grant" => Shape::read(GRANT).problems(value).is_empty(),
-        "@inspected" => Shape::read(INSPECTED).problems(value).is_empty(),
-        "@percentiles" => Shape::read(PERCENTILES).problems(value).is_empty(),
-        other => panic!("{other} is no type"),
+        other => {
+            let shape = other.strip_prefix('@').and_then(nested).expect("a known type");
+            Shape::read(shape).problems(value).is_empty()
+        }
     }
+}
+
+/// The shape that a type names after its `@`.
+fn nested(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "forward" => FORWARD,
+        "retain" => RETAIN,
+        "stat" => STAT,
+        "failure" => FAILURE,
+        "range" => RANGE,
+        "quotas" => QUOTAS,
+        "token" | "tokens" => TOKEN,
+        "grant" | "grants" => GRANT,
+        "inspected" => INSPECTED,
+        "percentiles" => PERCENTILES,
+        _ => return None,
+    })
 }
 
 #[test]

@@ -2,12 +2,13 @@
 //! endpoint and credentials.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, AwsCredentialProvider};
 use object_store::path::Path;
-use object_store::{ObjectStore as _, ObjectStoreExt as _, WriteMultipart};
+use object_store::{CredentialProvider, ObjectStore as _, ObjectStoreExt as _, WriteMultipart};
 
 /// Bytes of one request, so that each has a deadline of its own.
 const PART_BYTES: u64 = 8 << 20;
@@ -22,11 +23,12 @@ pub(super) struct Object {
 
 impl Object {
     pub(super) fn at(bucket: &str, key: &str) -> io::Result<Self> {
-        // It fails if that was done before.
-        #[expect(deprecated, reason = "said of ring for its lack of post-quantum key exchange")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        super::install_crypto();
         check_settings(bucket).map_err(io::Error::other)?;
-        let store = AmazonS3Builder::from_env().with_bucket_name(bucket).build()?;
+        // Some stores lack the bulk delete request.
+        let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_disable_bulk_delete(true);
+        let credentials = Checked(builder.clone().build()?.credentials().clone());
+        let store = builder.with_credentials(Arc::new(credentials)).build()?;
         Ok(Self { store, path: Path::parse(key).map_err(io::Error::other)? })
     }
 
@@ -51,6 +53,28 @@ impl Object {
 
     pub(super) async fn delete(&self) -> io::Result<()> {
         Ok(self.store.delete(&self.path).await?)
+    }
+}
+
+/// Credentials from a metadata or token service, checked like those in variables.
+#[derive(Debug)]
+struct Checked(AwsCredentialProvider);
+
+#[async_trait::async_trait]
+impl CredentialProvider for Checked {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let found = self.0.get_credential().await?;
+        if [Some(&found.key_id), found.token.as_ref()]
+            .into_iter()
+            .flatten()
+            .any(|text| text.contains(char::is_control))
+        {
+            let source = "the credentials contain a line break or another control character".into();
+            return Err(object_store::Error::Generic { store: "S3", source });
+        }
+        Ok(found)
     }
 }
 
@@ -86,6 +110,16 @@ fn check_variable(name: &str, value: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn credentials_that_would_abort_the_node_are_an_error() {
+        for (key_id, token, is_good) in [("id", "t", true), ("id\n", "t", false), ("id", "t\r", false)] {
+            let found =
+                AwsCredential { key_id: key_id.into(), secret_key: "s".into(), token: Some(token.into()) };
+            let checked = Checked(Arc::new(object_store::StaticCredentialProvider::new(found)));
+            assert_eq!(checked.get_credential().await.is_ok(), is_good);
+        }
+    }
 
     #[test]
     fn values_that_would_abort_the_node_are_named() {

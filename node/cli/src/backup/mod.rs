@@ -1,6 +1,7 @@
 //! Creates, verifies and restores backups.
 
 mod bucket;
+pub(super) mod convert;
 mod file;
 pub(super) mod make;
 pub(super) mod place;
@@ -22,4 +23,11 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Verify(args) => verify::run(args).await,
     }
+}
+
+/// Chooses the TLS implementation of the HTTP client.
+pub(crate) fn install_crypto() {
+    // It fails if that was done before.
+    #[expect(deprecated, reason = "said of ring for its lack of post-quantum key exchange")]
+    let _ = rustls::crypto::ring::default_provider().install_default();
 }

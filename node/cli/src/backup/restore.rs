@@ -69,14 +69,18 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     if let Some(former) = former {
         former.close().await;
     }
-    print(&restored.map_err(|e| failed(&e))?, &args)
+    print(&restored.map_err(|e| failed(&e))?, &config, args.output)
 }
 
-fn print(Restored { identity, backup, index, time_ms }: &Restored, args: &Args) -> Result<(), Failure> {
+pub(super) fn print(
+    Restored { identity, backup, index, time_ms }: &Restored,
+    config: &Config,
+    output: Format,
+) -> Result<(), Failure> {
     let (cluster_id, former, time) =
         (hex(&identity.cluster_id), hex(&backup.head.cluster_id), rfc3339(*time_ms));
-    let (name, dir) = (&args.name, args.data_dir.display());
-    match args.output {
+    let (name, dir) = (&config.name, config.data_dir.display());
+    match output {
         Format::Json => print_json(&json!({
             "name": name,
             "cluster_id": cluster_id,
@@ -94,11 +98,11 @@ fn print(Restored { identity, backup, index, time_ms }: &Restored, args: &Args) 
     }
 }
 
-fn failed(error: &StartError) -> Failure {
+pub(super) fn failed(error: &StartError) -> Failure {
     const ROOM: &str = "free up space on the disk of --data-dir, and restore again";
     match error {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),
-        StartError::Storage(Error::Identity { path, .. }) => Failure::new(
+        StartError::Storage(Error::Identity { path, what }) if what.contains("already") => Failure::new(
             format!("{} already contains a node's data", path.display()),
             "set --data-dir to an empty directory",
         ),

@@ -26,7 +26,10 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
-    let bad = |e: quorate_storage::Error| Failure::new(e.to_string(), "use another backup");
+    let bad = |e: quorate_storage::Error| match e {
+        quorate_storage::Error::PackedBackup { .. } => Failure::new(e.to_string(), ""),
+        _ => Failure::new(e.to_string(), "use another backup"),
+    };
     let (mut backup, mut reader) = (path.read(), Reader::default());
     while let Some(bytes) = backup.try_next().await.map_err(|why| Failure::new(why, path.advice()))? {
         reader.push(&bytes).map_err(bad)?;

@@ -134,6 +134,9 @@ Examples:
     /// Create the first node of a new cluster from a backup.
     #[cfg(feature = "node")]
     Restore(crate::backup::restore::Args),
+    /// Convert the data of a release that kept its log in LMDB.
+    #[cfg(feature = "node")]
+    Convert(crate::backup::convert::Args),
     /// Reclaim disk space by compacting the members' state files.
     Compact(upkeep::Compact),
     /// Check all data on the members' disks for corruption. A member that finds any exits.
@@ -194,6 +197,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Backup(args) => Box::pin(crate::backup::make::run(args)).await,
         #[cfg(feature = "node")]
         Cmd::Restore(args) => Box::pin(crate::backup::restore::run(args)).await,
+        #[cfg(feature = "node")]
+        Cmd::Convert(args) => Box::pin(crate::backup::convert::run(args)).await,
         Cmd::Compact(args) => upkeep::compact(args).await,
         Cmd::Scrub(args) => upkeep::scrub(args).await,
         Cmd::Upgrade(subcommand) => upgrade::run(subcommand).await,

@@ -2,7 +2,8 @@
 
 use std::fs::File;
 
-use quorate_client::{Client, Error, NewUser, Start};
+use quorate_client::{Client, Error, NewUser, Quotas, Start};
+use quorate_terms::limits::QUEUES_MAX;
 use quorate_terms::text;
 use serde_json::json;
 
@@ -36,6 +37,9 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Failure> {
     let (wanted, client) = (read(&file)?, options.client()?);
+    if wanted == Document::default() {
+        warn(&format!("{file} defines no namespaces and no users"));
+    }
     let there = Document::fetch(&client, Some(&wanted)).await?;
     let steps = plan(&there, &wanted)?;
     for name in unlisted(&there, &wanted) {
@@ -45,23 +49,48 @@ pub(crate) async fn run(Args { file, dry_run, options }: Args) -> Result<(), Fai
         ));
     }
     let count = many(steps.len() as u64, "change");
-    for Step { path, action, changes } in steps {
+    let mut quotas = Vec::new();
+    let applied = apply(&client, steps, &mut quotas, (dry_run, options.output)).await;
+    for (namespace, quotas) in quotas {
+        let set = client.namespaces().update(&namespace, quotas, None).await;
+        set.map_err(|error| Failure::from(error).about(&format!("set the quotas of {namespace}")))?;
+    }
+    applied?;
+    match options.output {
+        Format::Json => Ok(()),
+        Format::Table => print_line(&format!("{count} {}", if dry_run { "to make" } else { "made" })),
+    }
+}
+
+/// Leaves the quotas on queues and subscriptions for the caller to set afterwards: a namespace may hold more
+/// than they allow, and a new queue has a `default` subscription for a moment.
+async fn apply(
+    client: &Client,
+    steps: Vec<Step>,
+    later: &mut Vec<(String, Quotas)>,
+    (dry_run, output): (bool, Format),
+) -> Result<(), Failure> {
+    for Step { path, mut action, changes } in steps {
         let ((subcommand, kind), name) = (words(&action), path.join("/"));
         let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
-            carry_out(&client, &path, action).await.map_err(|error| Failure::from(error).about(&title))?;
+            let mut whole = None;
+            if let Action::CreateNamespace(quotas) | Action::UpdateNamespace(quotas) = &mut action {
+                whole =
+                    Some((name.clone(), *quotas)).filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
+                (quotas.queues, quotas.subscriptions) = (0, 0);
+            }
+            carry_out(client, &path, action).await.map_err(|error| Failure::from(error).about(&title))?;
+            later.extend(whole);
         }
-        match options.output {
+        match output {
             Format::Json => print_json(
                 &json!({ "action": subcommand, "kind": kind, "name": name, "changes": changes, "done": !dry_run }),
             ),
             Format::Table => print_line(&changes.iter().fold(title, |text, line| text + "\n  " + line)),
         }?;
     }
-    match options.output {
-        Format::Json => Ok(()),
-        Format::Table => print_line(&format!("{count} {}", if dry_run { "to make" } else { "made" })),
-    }
+    Ok(())
 }
 
 /// Far above an export of the most queues that a cluster may have.
@@ -76,9 +105,31 @@ fn read(file: &str) -> Result<Document, Failure> {
         let action = if matches!(why, text::Error::Io(_)) { "check the path" } else { "correct the file" };
         Failure::usage(format!("failed to read {file}: {why}"), action)
     })?;
-    let wrong =
-        |why| Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the format");
-    serde_saphyr::from_str(&text).map_err(wrong)
+    serde_saphyr::from_str_with_options(&text, limits(text.len())).map_err(|why| {
+        let why = why.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+        Failure::usage(format!("{file}: {why}"), "correct it; `quorate export` shows the format")
+    })
+}
+
+/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop only aliases
+/// that expand a small file beyond what a namespace's queues could need.
+fn limits(bytes: usize) -> serde_saphyr::Options {
+    const EVENTS_PER_QUEUE: usize = 200;
+    let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;
+    serde_saphyr::options! {
+        budget: serde_saphyr::budget! {
+            max_events: events,
+            max_nodes: events,
+            max_aliases: events,
+            max_anchors: events,
+            max_merge_keys: events,
+            max_recorded_anchor_events: events,
+            max_recorded_anchor_bytes: FILE_BYTES_MAX as usize,
+            max_total_scalar_bytes: FILE_BYTES_MAX as usize,
+            enforce_alias_anchor_ratio: false,
+        },
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: events },
+    }
 }
 
 fn words(action: &Action) -> (&'static str, &'static str) {

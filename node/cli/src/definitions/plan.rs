@@ -53,6 +53,7 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     for (name, user) in &wanted.users {
         plan.user(name, there.users.get(name), user);
     }
+    plan.0.iter().try_for_each(|step| check_targets(step, there, wanted))?;
     plan.0.sort_by_key(|step| match step.action {
         Action::CreateNamespace(_)
         | Action::UpdateNamespace(_)
@@ -62,6 +63,31 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
         _ => 1,
     });
     Ok(plan.0)
+}
+
+/// Fails before any change if a forward rule names a queue that will not exist.
+fn check_targets(step: &Step, there: &Document, wanted: &Document) -> Result<(), Failure> {
+    let (Action::CreateSubscription(new) | Action::UpdateSubscription(new)) = &step.action else {
+        return Ok(());
+    };
+    let has = |all: &Document, queue: &str| {
+        all.namespaces.get(&step.path[0]).is_some_and(|one| one.queues.contains_key(queue))
+    };
+    let Forward { exhausted, parked, expired, dropped } = &new.forward;
+    match [exhausted, parked, expired, dropped]
+        .into_iter()
+        .flatten()
+        .find(|to| !has(there, to) && !has(wanted, to))
+    {
+        Some(to) => Err(Failure::new(
+            format!(
+                "{} forwards to the queue {to}, which is neither in the file nor in the cluster",
+                step.path.join("/")
+            ),
+            "add the queue to the file, or remove the rule",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Subscriptions that stay although the file lists others for their queue: each keeps messages stored.
@@ -123,12 +149,13 @@ impl Plan {
             self.add(&path, Action::CreateQueue(Box::new(queue)), changes.concat());
             [(DEFAULT.to_owned(), first)].into()
         };
+        let mut has_spare = there.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
         for (name, wanted) in &wanted.subscriptions {
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
-        }
-        if there.is_none() && !wanted.subscriptions.is_empty() && !wanted.subscriptions.contains_key(DEFAULT)
-        {
-            self.add(&[path[0], path[1], DEFAULT], Action::DeleteSubscription, Vec::new());
+            // As early as possible: the queue may be at its limit of subscriptions.
+            if std::mem::take(&mut has_spare) {
+                self.add(&[path[0], path[1], DEFAULT], Action::DeleteSubscription, Vec::new());
+            }
         }
         Ok(())
     }

@@ -112,12 +112,32 @@ macro_rules! section {
     ($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
-        #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+        #[serde(default, deny_unknown_fields, rename_all = "kebab-case", remote = "Self")]
         pub(super) struct $name {
             $(
                 #[serde(skip_serializing_if = "super::values::is_default")]
                 pub(super) $field: $type,
             )*
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                Self::serialize(self, to)
+            }
+        }
+
+        /// A key with nothing after it, which YAML reads as null, has the defaults.
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                #[derive(serde::Deserialize)]
+                #[serde(transparent)]
+                struct Given(#[serde(deserialize_with = "fields")] $name);
+                fn fields<'de, D: serde::Deserializer<'de>>(from: D) -> Result<$name, D::Error> {
+                    $name::deserialize(from)
+                }
+                let given: Option<Given> = serde::Deserialize::deserialize(from)?;
+                Ok(given.map_or_else(Self::default, |given| given.0))
+            }
         }
     };
 }

@@ -40,6 +40,7 @@ pub(super) fn messages(
         let stored = |one: read::Peeked| Stored {
             position: one.position,
             published_at_ms: one.published_at_ms,
+            due_ms: None,
             message: one.message,
         };
         Ok((found.into_iter().map(stored).collect(), (next > 0).then_some(next)))
@@ -65,7 +66,7 @@ pub(super) fn messages(
     ))
 }
 
-fn print(Stored { position, published_at_ms, message }: Stored) -> Result<(), Failure> {
+fn print(Stored { position, published_at_ms, message, .. }: Stored) -> Result<(), Failure> {
     let decoded = <Message as prost::Message>::decode(message);
     let Message { id, key, subject, headers, body, priority, .. } =
         decoded.map_err(|why| Failure::new(format!("message {position}: {why}"), ""))?;

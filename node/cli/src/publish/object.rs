@@ -11,8 +11,18 @@ use crate::json::{bytes, read_headers};
 use crate::units::{duration, lifetime, time};
 
 /// What verbs print of a message that is said of its place in a queue, and means nothing for a new one.
-const OF_ITS_PLACE: [&str; 8] =
-    ["position", "published_at", "attempt", "token", "missing", "state", "consumer", "failures"];
+const OF_ITS_PLACE: [&str; 10] = [
+    "position",
+    "published_at",
+    "attempt",
+    "token",
+    "missing",
+    "state",
+    "consumer",
+    "failures",
+    "due_at",
+    "with_key",
+];
 /// What an object may say.
 const FIELDS: &str =
     "body or body_base64, key or key_base64, id, headers, subject, delay or at, ttl and priority";
@@ -123,7 +133,6 @@ mod tests {
             (r#"{"body":"a","body_base64":"AA=="}"#, "two bodies"),
             (r#"{"body_base64":"?"}"#, "not valid Base64"),
             (r#"{"body":"a","colour":"red"}"#, "\"colour\" is not a message field"),
-            (r#"{"body":"a","due_at":"2026-12-24T18:00:00Z"}"#, "\"due_at\" is not a message field"),
             (r#"{"body":"a","key":7}"#, "\"key\" is not a string"),
             (r#"{"body":"a","delay":"soon"}"#, "a number with a unit"),
             (r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#, "both"),

@@ -94,6 +94,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         answer => answer?,
     };
+    if new.default_subscription.forward != quorate_client::Forward::default() {
+        super::check::warn_about(&queues, &args.name).await;
+    }
     let queue = &answer.queue;
     match args.options.output {
         Format::Json => {

@@ -1,5 +1,6 @@
 //! `quorate queue create|list|show|update|purge|delete`: manages queues.
 
+pub(crate) mod check;
 mod create;
 mod retain;
 mod update;
@@ -97,7 +98,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Show { name, watch, options } => {
             let queues = watch.client(&options)?.queues();
-            watch.show(&options, async |frame: &mut Frame| show(queues.show(&name).await?, frame)).await
+            watch.show(&options, async |frame: &mut Frame| show(queues.show(&name).await?, frame)).await?;
+            check::warn_about(&queues, &name).await;
+            Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
         Cmd::Purge(named) => purge(named).await,
@@ -124,7 +127,9 @@ fn list(queues: &[QueueInfo], frame: &mut Frame) -> Result<(), Failure> {
 fn show(queue: QueueInfo, frame: &mut Frame) -> Result<(), Failure> {
     let stat = queue.stat.unwrap_or_default();
     if frame.format == Format::Json {
-        return frame.json(&to_json(&queue));
+        let mut object = to_json(&queue);
+        object["consumers"] = stat.consumers.into();
+        return frame.json(&object);
     }
     let settings = queue.default_subscription.clone().unwrap_or_default();
     let mut out = table(&[
@@ -186,7 +191,15 @@ async fn purge(args: Destroy) -> Result<(), Failure> {
 }
 
 async fn delete(args: Destroy) -> Result<(), Failure> {
-    args.confirmed("delete").await?.queues().delete(&args.name).await?;
+    let queues = args.confirmed("delete").await?.queues();
+    let sources = queues.check(&args.name).await.unwrap_or_default().forwarded_from;
+    queues.delete(&args.name).await?;
+    for source in sources {
+        crate::output::warn(&format!(
+            "{source} forwards to {}; nothing is forwarded until it exists again",
+            args.name
+        ));
+    }
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "deleted": true })),
         Format::Table => print_line(&format!("deleted {}", args.name)),

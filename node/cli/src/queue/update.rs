@@ -92,6 +92,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
     }
+    super::check::warn_about(&client.queues(), &args.name).await;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "updated": true })),
         Format::Table => print_line(&format!("updated {}", args.name)),

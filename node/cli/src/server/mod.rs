@@ -1,6 +1,7 @@
 //! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
 pub(super) mod dev;
+mod jwks;
 mod log;
 mod outputs;
 mod recent;
@@ -10,3 +11,6 @@ mod settings;
 mod stop;
 mod systemd;
 mod traces;
+
+#[cfg(test)]
+pub(crate) use settings::KEYS as SETTINGS;

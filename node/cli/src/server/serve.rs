@@ -176,6 +176,9 @@ pub struct Args {
     /// changes
     #[arg(long, value_name = "FILE|URL")]
     jwt_keys: Option<String>,
+    /// JWT claim that holds the user name, such as `email` [default: sub]
+    #[arg(long, value_name = "CLAIM")]
+    jwt_user_claim: Option<String>,
     /// Allow listening on non-loopback addresses even though anyone who can reach the node can connect
     #[arg(long)]
     insecure: bool,
@@ -257,6 +260,7 @@ impl Args {
             ("jwt-issuer", &self.jwt_issuer),
             ("jwt-audience", &self.jwt_audience),
             ("jwt-keys", &self.jwt_keys),
+            ("jwt-user-claim", &self.jwt_user_claim),
             ("insecure", &self.insecure.then(|| "true".to_owned())),
             ("log", &self.log),
             ("log-format", &self.log_format),
@@ -299,7 +303,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     .await?;
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
-    let parts = Components { traces, first_backup, backups, ..Components::system() };
+    let fetch_keys = Some(Arc::new(super::jwks::fetch) as _);
+    let parts = Components { traces, first_backup, backups, fetch_keys, ..Components::system() };
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {

@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-const KEYS: [&str; 41] = [
+pub(crate) const KEYS: [&str; 42] = [
     "name",
     "data-dir",
     "client-addr",
@@ -52,6 +52,7 @@ const KEYS: [&str; 41] = [
     "jwt-issuer",
     "jwt-audience",
     "jwt-keys",
+    "jwt-user-claim",
     "insecure",
     "log",
     "log-format",
@@ -121,7 +122,10 @@ impl Settings {
                 Source::File(path) => path.display().to_string(),
                 Source::Default => "default".to_owned(),
             };
-            format!("{key} = {}  # {source}\n", toml::Value::String(value.clone()))
+            format!(
+                "{key} = {}  # {source}\n",
+                toml::Value::String(quorate_terms::text::without_password(value))
+            )
         });
         lines.collect()
     }
@@ -222,7 +226,7 @@ impl Settings {
         let Some((path, _)) = self.0.get(key) else { return Ok(None) };
         let path = Path::new(path);
         if !path.exists() {
-            return Ok(Some([0; 32]));
+            return Ok(Some(quorate_node::config::MISSING_TOKEN));
         }
         let text = quorate_tls::secret(path).map_err(|e| Invalid { key, problem: e.to_string() })?;
         let token = quorate_terms::text::first_line(&text).unwrap_or_default().trim();
@@ -251,7 +255,8 @@ impl Settings {
                         return Err(Invalid { key: "jwt-keys", problem: problem.into() });
                     }
                 };
-                Ok(Some(Issuer { name, audience, keys }))
+                let user_claim = text("jwt-user-claim").unwrap_or_else(|| "sub".into());
+                Ok(Some(Issuer { name, audience, keys, user_claim }))
             }
             [None, None, None] => Ok(None),
             _ => {

@@ -39,7 +39,8 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
-    let subs = args.options.client()?.subscriptions(&args.queue);
+    let client = args.options.client()?;
+    let subs = client.subscriptions(&args.queue);
     let answer = match subs.create(&args.name, &settings, args.from).await {
         Err(error) if error.reason() == Some(&Reason::SubscriptionExists) => {
             let failure = Failure::from(error);
@@ -52,6 +53,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         answer => answer?,
     };
+    if answer.settings.forward != quorate_client::Forward::default() {
+        crate::queue::check::warn_about(&client.queues(), &args.queue).await;
+    }
     match args.options.output {
         Format::Json => {
             let mut object = to_json(&answer.settings);

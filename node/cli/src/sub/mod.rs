@@ -108,7 +108,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Show { queue, name, watch, options } => {
             let client = watch.client(&options)?;
             let look = async |frame: &mut Frame| show(&find(&client, &queue, &name).await?, frame);
-            watch.show(&options, look).await
+            watch.show(&options, look).await?;
+            crate::queue::check::warn_about(&client.queues(), &queue).await;
+            Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
         Cmd::Delete(named) => {
@@ -163,6 +165,7 @@ fn show(sub: &SubscriptionInfo, frame: &mut Frame) -> Result<(), Failure> {
     if frame.format == Format::Json {
         let mut object = to_json(sub);
         counts(stat).into_iter().for_each(|(name, count)| object[name] = count.into());
+        object["consumers"] = stat.consumers.into();
         return frame.json(&object);
     }
     let mut out = table(&["SETTING", "VALUE"]);
