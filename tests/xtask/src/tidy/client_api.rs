@@ -1,0 +1,154 @@
+//! Lists the client's public API from its source, a line for each thing that a program can depend on.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use quote::ToTokens;
+use syn::{Attribute, Fields, FnArg, ImplItem, Item, Signature, TraitItem, UseTree, Visibility};
+
+pub fn lines(src: &Path) -> Vec<String> {
+    let mut exported = BTreeSet::new();
+    for item in parse(&src.join("lib.rs")) {
+        if let Item::Use(syn::ItemUse { vis: Visibility::Public(_), tree, .. }) = item {
+            names(&tree, &mut exported);
+        }
+    }
+    let described = items(src).into_iter().filter_map(|item| describe(&item));
+    let public = described.filter(|(name, _)| exported.contains(name));
+    let lines = public.flat_map(|(name, lines)| lines.into_iter().map(move |line| format!("{name}: {line}")));
+    lines.chain(exported.iter().cloned()).collect()
+}
+
+fn parse(file: &Path) -> Vec<Item> {
+    syn::parse_file(&fs::read_to_string(file).expect("a source file")).expect("valid Rust").items
+}
+
+fn items(path: &Path) -> Vec<Item> {
+    match fs::read_dir(path) {
+        Ok(folder) => folder.flat_map(|entry| items(&entry.expect("a file").path())).collect(),
+        Err(_) => parse(path),
+    }
+}
+
+fn names(tree: &UseTree, found: &mut BTreeSet<String>) {
+    match tree {
+        UseTree::Path(path) => names(&path.tree, found),
+        UseTree::Group(group) => group.items.iter().for_each(|tree| names(tree, found)),
+        UseTree::Name(name) => drop(found.insert(name.ident.to_string())),
+        UseTree::Rename(name) => drop(found.insert(name.rename.to_string())),
+        UseTree::Glob(_) => panic!("export each name, so that it can be listed"),
+    }
+}
+
+/// Without what only the formatting decides.
+fn text(tokens: &impl ToTokens) -> String {
+    let tight =
+        [(" ,", ","), (" ::", "::"), (":: ", "::"), (" <", "<"), ("< ", "<"), (" >", ">"), ("& ", "&")];
+    let tight = tight.into_iter().chain([(" :", ":"), (" (", "("), (",)", ")"), (", }", " }"), (",>", ">")]);
+    tight.fold(tokens.to_token_stream().to_string(), |text, (from, to)| text.replace(from, to))
+}
+
+/// The name that an item belongs to, and its lines.
+fn describe(item: &Item) -> Option<(String, Vec<String>)> {
+    let (name, lines) = match item {
+        Item::Struct(item) if is_public(&item.vis) => {
+            let public = item.fields.iter().filter(|field| is_public(&field.vis));
+            let mut lines: Vec<String> = public.map(field).collect();
+            // A program can build or match all of it, so a new field breaks that program.
+            if lines.len() == item.fields.len() && is_exhaustive(&item.attrs) {
+                lines.push(format!("has only {}", fields(&item.fields)));
+            }
+            (&item.ident, [lines, derives(&item.attrs)].concat())
+        }
+        Item::Enum(item) if is_public(&item.vis) => {
+            let mut lines: Vec<String> =
+                item.variants.iter().map(|one| format!("{} {}", one.ident, fields(&one.fields))).collect();
+            if is_exhaustive(&item.attrs) {
+                lines.push(format!("has only {} variants", lines.len()));
+            }
+            (&item.ident, [lines, derives(&item.attrs)].concat())
+        }
+        Item::Trait(item) => {
+            let functions = item
+                .items
+                .iter()
+                .filter_map(|one| if let TraitItem::Fn(one) = one { Some(one) } else { None });
+            let required = functions.clone().filter(|one| one.default.is_none()).count();
+            let head = format!("extends [{}], requires {required} methods", text(&item.supertraits));
+            (&item.ident, functions.map(|one| signature(&one.sig)).chain([head]).collect())
+        }
+        Item::Const(item) if is_public(&item.vis) => (&item.ident, vec![text(&item.ty)]),
+        Item::Type(item) if is_public(&item.vis) => (&item.ident, vec![format!("= {}", text(&item.ty))]),
+        Item::Impl(item) => return implementation(item),
+        // The variants of `Reason` are the names at the start of its lines.
+        Item::Macro(item) if item.mac.path.is_ident("reasons") => {
+            let text = item.mac.tokens.to_string();
+            let words: Vec<&str> = text.split_whitespace().collect();
+            let pairs = words.windows(3).filter(|three| three[1] == "=" && three[2].starts_with('"'));
+            let pairs = pairs
+                .filter(|three| three[0] != "[doc")
+                .map(|three| three.join(" ").trim_end_matches([',', ';']).to_owned());
+            return Some(("Reason".into(), pairs.collect()));
+        }
+        _ => return None,
+    };
+    Some((name.to_string(), lines))
+}
+
+fn implementation(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
+    let syn::Type::Path(path) = &*item.self_ty else { return None };
+    let head = format!("impl{} {}", text(&item.generics), text(&item.generics.where_clause));
+    let head = head.trim_end().trim_end_matches(',');
+    let lines = match &item.trait_ {
+        Some((_, name, _)) => vec![format!("{head} {} for {}", text(name), text(path))],
+        None => {
+            let public = item.items.iter().filter_map(|one| match one {
+                ImplItem::Fn(one) if is_public(&one.vis) => Some(signature(&one.sig)),
+                ImplItem::Const(one) if is_public(&one.vis) => {
+                    Some(format!("const {}: {}", one.ident, text(&one.ty)))
+                }
+                _ => None,
+            });
+            public.map(|line| format!("{head} {line}")).collect()
+        }
+    };
+    Some((path.path.segments.last()?.ident.to_string(), lines))
+}
+
+/// Without the names of arguments, on which no caller depends.
+fn signature(signature: &Signature) -> String {
+    let mut signature = signature.clone();
+    for input in &mut signature.inputs {
+        match input {
+            FnArg::Typed(input) => *input.pat = syn::parse_quote!(_),
+            FnArg::Receiver(receiver) if receiver.reference.is_none() => receiver.mutability = None,
+            FnArg::Receiver(_) => {}
+        }
+    }
+    text(&signature)
+}
+
+fn field(field: &syn::Field) -> String {
+    format!("{}: {}", text(&field.ident), text(&field.ty))
+}
+
+fn fields(fields: &Fields) -> String {
+    format!("({})", fields.iter().map(field).collect::<Vec<_>>().join(", "))
+}
+
+fn derives(attributes: &[Attribute]) -> Vec<String> {
+    let lists = attributes.iter().filter(|one| one.path().is_ident("derive"));
+    let lists = lists.filter_map(|one| Some(text(&one.meta.require_list().ok()?.tokens)));
+    lists
+        .flat_map(|list| list.split(',').map(|name| format!("derives {}", name.trim())).collect::<Vec<_>>())
+        .collect()
+}
+
+fn is_public(visibility: &Visibility) -> bool {
+    matches!(visibility, Visibility::Public(_))
+}
+
+fn is_exhaustive(attributes: &[Attribute]) -> bool {
+    !attributes.iter().any(|one| one.path().is_ident("non_exhaustive"))
+}
