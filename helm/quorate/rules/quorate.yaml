@@ -174,6 +174,30 @@ groups:
           description: "The p99 log sync latency on {{ or $labels.pod $labels.instance }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateDiskSlow.md
 
+  - name: quorate-backups
+    rules:
+      - alert: QuorateBackupsFail
+        # The leader retries every minute, so one failure is no reason to act.
+        expr: sum by (job, namespace) (increase(quorate_failed_backups_total[10m])) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "Scheduled backups of {{ $labels.job }} are failing"
+          description: "{{ $value | printf \"%.0f\" }} backups of {{ $labels.job }} failed in 10 minutes."
+          runbook_url: docs/operations/runbooks/QuorateBackupsFail.md
+      - alert: QuorateBackupOld
+        # The interval is 0 without scheduled backups. The timestamp is 0 until the first one is complete.
+        expr: |
+          time() - max by (job, namespace) (quorate_backup_timestamp_seconds)
+          > 2 * max by (job, namespace) (quorate_backup_interval_seconds > 0)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has no recent backup"
+          description: "{{ $labels.job }} has completed no backup for more than twice its backup interval."
+          runbook_url: docs/operations/runbooks/QuorateBackupOld.md
+
   - name: quorate-access
     rules:
       - alert: QuorateCertificateExpires

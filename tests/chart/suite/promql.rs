@@ -17,7 +17,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
-const WELL: [(&str, &str, &str); 24] = [
+const WELL: [(&str, &str, &str); 27] = [
     ("quorate_build_info version=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -36,6 +36,9 @@ const WELL: [(&str, &str, &str); 24] = [
     ("quorate_refusing_new_bytes shard=0", "0", ""),
     ("quorate_certificate_expiry_timestamp_seconds", "9000000", "0"),
     ("quorate_failed_logins_total", "7", "0"),
+    ("quorate_failed_backups_total", "4", "0"),
+    ("quorate_backup_timestamp_seconds", "0", "0"),
+    ("quorate_backup_interval_seconds", "0", "0"),
     ("quorate_queue_ready queue=q", "3", ""),
     ("quorate_queue_leased queue=q", "0", ""),
     ("quorate_queue_delayed queue=q", "0", ""),
@@ -49,7 +52,7 @@ const WELL: [(&str, &str, &str); 24] = [
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
 type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
 
-const CASES: [Case; 28] = [
+const CASES: [Case; 31] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -166,6 +169,14 @@ const CASES: [Case; 28] = [
     (
         &[("n2 quorate_failed_logins", "0x9 20+20x9 200x30")],
         &[(11, &[]), (16, &["QuorateLoginsFail"]), (35, &[])],
+    ),
+    (&[("n1 quorate_failed_backups", "4x9 5+1x9 14x30")], &[(14, &["QuorateBackupsFail"]), (35, &[])]),
+    // The retry succeeds.
+    (&[("n1 quorate_failed_backups", "4x9 5x30")], &[(14, &[])]),
+    // The first backup succeeds after an hour.
+    (
+        &[("n quorate_backup_interval", "600x99"), ("n1 quorate_backup_timestamp", "0x59 3600+60x39")],
+        &[(45, &[]), (55, &["QuorateBackupOld"]), (65, &[])],
     ),
     (&[("n1 quorate_queue_parked", "0x9 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),
     // A subscription that is new.

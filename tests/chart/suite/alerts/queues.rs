@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::future::ready;
 use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -24,11 +24,15 @@ pub async fn prepare(dir: &Path, program: &Path) -> Cluster {
         file.set_permissions(Permissions::from_mode(0o600)).expect("a secret");
         writeln!(file, "{token}").expect("a token");
     }
+    fs::create_dir(file("backup-folder")).expect("a folder");
+    point(&dir.join("backups"), &dir.join("backup-folder"));
     let options = [
         ["--tls-cert", &file("n1.crt")],
         ["--tls-key", &file("n1.key")],
         ["--tls-peer-ca", &file("tls/ca.crt")],
         ["--first-token-file", &file("token")],
+        ["--backup-to", &file("backups")],
+        ["--backup-every", "1s"],
     ];
     let mut cluster = Cluster::prepare(dir, JOB, program, 1, &options.concat());
     cluster.variables[0].1 = cluster.variables[0].1.replace("http:", "https:");
@@ -64,7 +68,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     prometheus.fires(JOB, &alert, guess(cluster, dir)).await;
     prometheus.ends(JOB, &alert, ready(())).await;
 
-    tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster));
+    tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster), backups(prometheus, dir));
     behind(prometheus, cluster).await;
 
     let begin_again = async {
@@ -83,6 +87,19 @@ async fn guess(cluster: &Cluster, dir: &Path) {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("UNAUTHENTICATED"), "{said}");
     }
+}
+
+/// A file takes the place of the backup folder.
+async fn backups(prometheus: &Prometheus, dir: &Path) {
+    let (alerts, link) = (["QuorateBackupsFail", "QuorateBackupOld"], dir.join("backups"));
+    prometheus.fires(JOB, &alerts, async { point(&link, &dir.join("token")) }).await;
+    prometheus.ends(JOB, &alerts, async { point(&link, &dir.join("backup-folder")) }).await;
+}
+
+/// Replaces a symbolic link in one step.
+fn point(link: &Path, target: &Path) {
+    let new = link.with_extension("new");
+    symlink(target, &new).and_then(|()| fs::rename(new, link)).expect("a link");
 }
 
 async fn unconsumed(prometheus: &Prometheus, cluster: &Cluster) {
