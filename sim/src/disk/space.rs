@@ -61,6 +61,7 @@ impl Space {
             is_read_only: false,
             writes_in_place: !self.thin,
             is_in_memory: false,
+            is_remote: false,
         }
     }
 

@@ -1,8 +1,13 @@
 //! Bounds the pause that clients see when the leader goes away (P8), in simulated time.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
-use super::stage::{NODES, Outcome, Stage, ms};
+use bytes::Bytes;
+use quorate_client::QueueSettings;
+
+use super::stage::{NODES, OPERATOR, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 
@@ -10,6 +15,8 @@ use crate::faults::leader;
 const AT_ONCE: Duration = ms(700);
 /// Until the next leader, when the old one goes silent.
 const BY_THE_TIMERS: Duration = ms(2000);
+/// Until a producer's next receipt, then.
+const AFTER_SILENCE: Duration = ms(3000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in NODES {
@@ -20,6 +27,38 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         let (_, receipt) = replace(stage, |stage, node| stage.world.nodes[node].ask_to_stop())?;
         within(AT_ONCE, receipt, "a receipt after a planned stop")?;
     }
+    producer_after_silence(stage)
+}
+
+/// A producer's stream notices a silent leader by itself, and finds the next one.
+fn producer_after_silence(stage: &mut Stage) -> Outcome {
+    stage.ask("create a queue", async |client| client.queues().create("stream", QueueSettings::default()).await)?;
+    let receipts = Rc::new(Cell::new(0u64));
+    let counted = Rc::clone(&receipts);
+    stage.assign(OPERATOR, move |client| {
+        let counted = Rc::clone(&counted);
+        async move {
+            let Ok(producer) = client.raw_queue("stream").producer().open().await else { return };
+            while let Ok(pending) = producer.send(Bytes::new()).await
+                && pending.await.is_ok()
+            {
+                counted.set(counted.get() + 1);
+            }
+        }
+    });
+    for _ in NODES {
+        stage.heal()?;
+        let (old, before) = (stage.leader()?, receipts.get());
+        stage.until("receipts", |_| receipts.get() > before + 2)?;
+        let (began, before) = (stage.world.elapsed(), receipts.get());
+        stage.kept_down.insert(old);
+        stage.world.crash(old, Loss::Unsynced);
+        // One may have been on its way.
+        stage.until("receipts from the next leader", |_| receipts.get() > before + 1)?;
+        within(AFTER_SILENCE, stage.world.elapsed() - began, "a producer's pause after a power failure")?;
+        stage.kept_down.clear();
+    }
+    stage.world.kill_client(OPERATOR);
     Ok(())
 }
 

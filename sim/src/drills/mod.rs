@@ -13,6 +13,7 @@ mod founder;
 mod recover;
 mod relocate;
 mod restore;
+mod revoke;
 mod snapshot;
 mod stage;
 mod upgrade;
@@ -40,6 +41,8 @@ pub(crate) enum Drill {
     Founder,
     /// Leaders crash, fall silent and stop, and work resumes within the promised time.
     Failover,
+    /// A revoked token ends its streams within the promised time.
+    Revoke,
     /// Compaction of each node.
     Compact,
     /// A drained node, while leaders die.
@@ -72,6 +75,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
         Drill::Failover => failover::run(stage),
+        Drill::Revoke => revoke::run(stage),
         Drill::Compact => compact::run(stage),
         Drill::Drain => drain::run(stage),
         Drill::Relocate => relocate::run(stage),

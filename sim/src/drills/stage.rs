@@ -19,7 +19,7 @@ use crate::world::{DiskSpeed, Phase, World, WorldOptions};
 pub(super) const NODES: Range<usize> = 0..3;
 /// The hosts of the two clients.
 const LOAD: usize = 0;
-const OPERATOR: usize = 1;
+pub(super) const OPERATOR: usize = 1;
 /// All that has to happen happens within this.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ impl Stage {
         Ok(stage)
     }
 
-    fn assign<F: Future<Output = ()> + 'static>(
+    pub fn assign<F: Future<Output = ()> + 'static>(
         &mut self,
         host: usize,
         work: impl Fn(Client) -> F + 'static,

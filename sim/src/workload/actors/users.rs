@@ -2,7 +2,7 @@
 //! What it may do when is judged by the log alone (`check/permitted.rs`); its queue is nobody else's.
 
 use bytes::Bytes;
-use quorate_client::{Grant, Permission, QueueSettings, Quotas};
+use quorate_client::{Forward, Grant, NewQueue, OnFull, Permission, QueueSettings, Quotas, SubscriptionSettings};
 
 use crate::history::Answer;
 use crate::seed::Rng;
@@ -13,6 +13,8 @@ use crate::world::{GUEST, ROOT};
 
 /// Drained by nobody: see `everything`.
 const QUEUE: &str = "model-guest";
+const TAPPED: &str = "model-tapped";
+const COPIES: &str = "model-tap-copies";
 /// A namespace that nobody else uses, and its queue.
 const SHOP: &str = "shop";
 const QUEUE_THERE: &str = "shop-guest";
@@ -53,6 +55,7 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
                 let there = Cx { client: guest.client.in_namespace(SHOP), ..guest.clone() };
                 drop(work(&there, QUEUE_THERE, &mut rng).await);
             }
+            31 => drop(tap(&cx, &guest, &mut rng).await),
             _ => drop(work(&guest, QUEUE, &mut rng).await),
         }
         cx.think(&mut rng, plan.every_ms).await;
@@ -82,6 +85,27 @@ async fn empty(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
     let gone = cx.manage(QUEUE_THERE, "delete_queue", there.queues().delete(QUEUE_THERE)).await;
     simple::delete_namespace(cx, SHOP).await.and(gone)
+}
+
+/// The guest forwards from a queue, and then loses a permission for that. The model says what is forwarded.
+async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
+    let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
+    drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
+    drop(simple::create_user(cx, GUEST, Vec::new()).await);
+    update_user::call(cx, GUEST, Grant::queue("model-tap*", needed), true).await?;
+    cx.manage(COPIES, "create_queue", cx.client.queues().create(COPIES, QueueSettings::default())).await?;
+    let settings = QueueSettings { max_length: Some(1), on_full: Some(OnFull::DropOldest), ..Default::default() };
+    let forward = Forward { dropped: Some(COPIES.into()), ..Forward::default() };
+    let new = NewQueue { settings, default_subscription: SubscriptionSettings { forward, ..Default::default() } };
+    guest.manage(TAPPED, "create_queue", guest.client.queues().create(TAPPED, new)).await?;
+    for lost in [None, None, Some(*rng.pick(&needed))] {
+        if let Some(lost) = lost {
+            update_user::call(cx, GUEST, Grant::queue("model-tap*", [lost]), false).await?;
+        }
+        let publish = cx.client.transaction().publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
+        cx.manage(TAPPED, "transact", Box::pin(publish.commit())).await?;
+    }
+    Ok(())
 }
 
 /// What a user does who may not always.
