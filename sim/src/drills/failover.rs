@@ -32,7 +32,9 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 
 /// A producer's stream notices a silent leader by itself, and finds the next one.
 fn producer_after_silence(stage: &mut Stage) -> Outcome {
-    stage.ask("create a queue", async |client| client.queues().create("stream", QueueSettings::default()).await)?;
+    stage.ask("create a queue", async |client| {
+        client.queues().create("stream", QueueSettings::default()).await
+    })?;
     let receipts = Rc::new(Cell::new(0u64));
     let counted = Rc::clone(&receipts);
     stage.assign(OPERATOR, move |client| {

@@ -12,9 +12,14 @@ use crate::world::{GUEST, ROOT, Seeded, token_of};
 const PROMISED: Duration = ms(2000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    stage.ask("create a queue", async |client| client.queues().create("idle", QueueSettings::default()).await)?;
-    for (name, grant) in [(ROOT, Grant::admin()), (GUEST, Grant::queue("idle", [Permission::Peek, Permission::Consume]))] {
-        let user = NewUser { password: None, token: Some(("known".into(), token_of(name))), grants: vec![grant] };
+    stage.ask("create a queue", async |client| {
+        client.queues().create("idle", QueueSettings::default()).await
+    })?;
+    for (name, grant) in
+        [(ROOT, Grant::admin()), (GUEST, Grant::queue("idle", [Permission::Peek, Permission::Consume]))]
+    {
+        let user =
+            NewUser { password: None, token: Some(("known".into(), token_of(name))), grants: vec![grant] };
         stage.ask("create a user", move |client| {
             let user = user.clone();
             async move { client.users().create(name, user).await }
@@ -32,12 +37,16 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 tokio::time::sleep(ms(1100)).await;
                 root.users().revoke_token(GUEST, "known").await.map(|()| tokio::time::Instant::now())
             };
-            if let (Ok(revoked), Some(Err(_)), Some(Err(_))) = tokio::join!(revoke, consumer.next(), reader.next()) {
+            if let (Ok(revoked), Some(Err(_)), Some(Err(_))) =
+                tokio::join!(revoke, consumer.next(), reader.next())
+            {
                 measured.set(Some(revoked.elapsed()));
             }
         }
     });
     stage.until("the streams end", |_| took.get().is_some())?;
     stage.world.kill_client(OPERATOR);
-    took.get().filter(|took| *took > PROMISED).map_or(Ok(()), |took| Err(format!("the streams went on for {took:?}")))
+    took.get()
+        .filter(|took| *took > PROMISED)
+        .map_or(Ok(()), |took| Err(format!("the streams went on for {took:?}")))
 }

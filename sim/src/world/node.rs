@@ -410,6 +410,7 @@ impl NodeHost {
                 .clone()
                 .map(|pieces| Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _),
             versions: self.program.get(),
+            fetch_keys: None,
             backups: self.scheduled_backups.borrow().clone(),
         };
         (config, parts)

@@ -2,7 +2,9 @@
 //! What it may do when is judged by the log alone (`check/permitted.rs`); its queue is nobody else's.
 
 use bytes::Bytes;
-use quorate_client::{Forward, Grant, NewQueue, OnFull, Permission, QueueSettings, Quotas, SubscriptionSettings};
+use quorate_client::{
+    Forward, Grant, NewQueue, OnFull, Permission, QueueSettings, Quotas, SubscriptionSettings,
+};
 
 use crate::history::Answer;
 use crate::seed::Rng;
@@ -94,15 +96,18 @@ async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
     update_user::call(cx, GUEST, Grant::queue("model-tap*", needed), true).await?;
     cx.manage(COPIES, "create_queue", cx.client.queues().create(COPIES, QueueSettings::default())).await?;
-    let settings = QueueSettings { max_length: Some(1), on_full: Some(OnFull::DropOldest), ..Default::default() };
+    let settings =
+        QueueSettings { max_length: Some(1), on_full: Some(OnFull::DropOldest), ..Default::default() };
     let forward = Forward { dropped: Some(COPIES.into()), ..Forward::default() };
-    let new = NewQueue { settings, default_subscription: SubscriptionSettings { forward, ..Default::default() } };
+    let new =
+        NewQueue { settings, default_subscription: SubscriptionSettings { forward, ..Default::default() } };
     guest.manage(TAPPED, "create_queue", guest.client.queues().create(TAPPED, new)).await?;
     for lost in [None, None, Some(*rng.pick(&needed))] {
         if let Some(lost) = lost {
             update_user::call(cx, GUEST, Grant::queue("model-tap*", [lost]), false).await?;
         }
-        let publish = cx.client.transaction().publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
+        let publish =
+            cx.client.transaction().publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
         cx.manage(TAPPED, "transact", Box::pin(publish.commit())).await?;
     }
     Ok(())
