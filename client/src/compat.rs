@@ -1,6 +1,11 @@
 //! Former names of public items.
 
-use crate::{Client, DeliveryOrder, Kv, KvEntry};
+use quorate_proto::v1;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::kv::{Kv, KvEntry};
+use crate::settings::{DeliveryOrder, Retain};
 
 /// Former name of [`DeliveryOrder`].
 #[deprecated = "use `DeliveryOrder`"]
@@ -26,5 +31,16 @@ impl Client {
     #[deprecated = "use `Client::kv`"]
     pub fn state(&self) -> Kv {
         self.kv()
+    }
+}
+
+impl Retain {
+    /// The protocol's form of the policy.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if a limit is zero.
+    #[deprecated = "pass the `Retain` itself"]
+    pub fn to_wire(&self) -> Result<v1::Retain, Error> {
+        self.encode()
     }
 }

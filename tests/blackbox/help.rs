@@ -150,6 +150,9 @@ impl Stage {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
             self.example(stopped).expect("a data directory");
         }
+        if page.name() == "quorate cluster convert" {
+            crate::convert::unpack("stopped", &self.dir);
+        }
         if is_about_users(&page.name()) {
             runtime.block_on(scene::people(&self.cluster.endpoints(), &self.dir, &page.examples().concat()));
         }

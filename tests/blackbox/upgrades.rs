@@ -43,7 +43,8 @@ fn under_load_an_upgrade_can_be_undone_until_it_is_finalized() {
     load.judge(&cluster);
 }
 
-/// `QUORATE_GOLDEN=write` adds the directory and backup of a new version. One that is there is never written again.
+/// `QUORATE_GOLDEN=write` adds the directory and backup of a new version. One that is there is never written
+/// again.
 #[test]
 fn a_node_starts_from_the_data_of_each_version_that_it_reads() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {

@@ -145,11 +145,7 @@ impl Retain {
         Self { latest_per_key: true, ..Self::default() }
     }
 
-    /// The protocol's form of the policy.
-    ///
-    /// # Errors
-    /// [`Error::Config`] if a limit is zero.
-    pub fn to_wire(&self) -> Result<v1::Retain, Error> {
+    pub(crate) fn encode(self) -> Result<v1::Retain, Error> {
         Ok(v1::Retain {
             until_done: self.until_done,
             for_ms: millis("retain", self.age)?,
@@ -178,7 +174,7 @@ impl QueueSettings {
             max_length: at_least_one("max_length", self.max_length)?,
             max_bytes: at_least_one("max_bytes", self.max_bytes)?,
             on_full: self.on_full.map_or(0, OnFull::to_wire),
-            retain: Some(self.retain.to_wire()?),
+            retain: Some(self.retain.encode()?),
             routes: self.routes.clone(),
             trace_bytes: at_least_one("trace_bytes", self.trace_bytes)?,
         })

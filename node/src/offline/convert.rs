@@ -26,8 +26,8 @@ use crate::start_error::StartError;
 /// was committed.
 ///
 /// # Errors
-/// The directories are too few, in use or corrupt, or their last entries cannot be replayed faithfully. No node
-/// starts in what is left, and the conversion can be repeated there.
+/// The directories are too few, in use or corrupt, or their last entries cannot be replayed faithfully. No
+/// node starts in what is left, and the conversion can be repeated there.
 pub async fn convert(
     config: &Config,
     parts: &Components,

@@ -55,7 +55,8 @@ impl Service {
             .await
     }
 
-    /// A page of the keys that pass a filter. It is empty only at the end, so that a client can go on from it.
+    /// A page of the keys that pass a filter. It is empty only at the end, so that a client can go on from
+    /// it.
     pub(super) async fn visible_keys(
         &self,
         context: &Context,

@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use heed::{EnvFlags, EnvOpenOptions, RoTxn, WithoutTls};
+use heed::{RoTxn, WithoutTls};
 use quorate_machine::tables::Table as Rows;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
@@ -22,7 +22,7 @@ use crate::data_dir::{DATA_FILE, LOCK, LOG};
 use crate::error::Error;
 use crate::identity::{self, Identity};
 use crate::log::{Kind, LogId, Record};
-use crate::map::Table;
+use crate::map::{self, Table};
 use crate::state::chunk::Filling;
 use crate::state::row::{self, Stored};
 use crate::state::{Applied, applied};
@@ -48,11 +48,7 @@ impl Environment {
     fn open(path: PathBuf, identity: &Identity) -> Result<Self, Error> {
         let bytes = preflight::check(&path.join(DATA_FILE))?;
         let failed = |e: heed::Error| Error::lmdb("opening", &path, &e);
-        let mut options = EnvOpenOptions::new().read_txn_without_tls();
-        options.map_size(bytes.next_multiple_of(1 << 20) as usize).max_dbs(3);
-        // SAFETY: nobody writes the file while we hold the directory's lock, so LMDB's own lock is not needed.
-        let env =
-            unsafe { options.flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK).open(&path) }.map_err(failed)?;
+        let env = map::open_read_only(&path, bytes).map_err(failed)?;
         let txn = env.clone().static_read_txn().map_err(failed)?;
         let missing =
             |what: &str| Error::corrupt(path.display().to_string(), format!("its {what} is missing"));

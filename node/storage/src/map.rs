@@ -43,6 +43,15 @@ const FULL_BELOW_PART: u64 = 64;
 /// tried on a full volume: these are for what makes room.
 const INSIDE_MIN: u64 = 1 << 20;
 
+/// Opens an environment of `bytes` without writing to its directory. The caller holds the data directory's
+/// lock.
+pub(crate) fn open_read_only(path: &Path, bytes: u64) -> heed::Result<Env<WithoutTls>> {
+    let mut options = EnvOpenOptions::new().read_txn_without_tls();
+    options.map_size(bytes.next_multiple_of(1 << 20) as usize).max_dbs(3);
+    // SAFETY: nobody writes the file while the directory is locked, so LMDB's own lock is not needed.
+    unsafe { options.flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK).open(path) }
+}
+
 /// How big an environment may become.
 #[derive(Debug, Clone, Copy)]
 pub struct MapSize {

@@ -13,8 +13,8 @@ use crate::{Failure, stopped};
 Examples:
   Convert the data of three stopped nodes:
     quorate cluster convert old/n1 old/n2 old/n3 --data-dir ./converted
-  Convert the data of a single node, which is called a:
-    quorate cluster convert old/a --name a --data-dir ./converted
+  Convert the only directory that is left of the three:
+    quorate cluster convert old/n2 --allow-minority --data-dir ./rescued
 
 The old directories are only read. Start the node with `quorate serve`. The
 other nodes join it with empty data directories.

@@ -111,8 +111,8 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop only aliases
-/// that expand a small file beyond what a namespace's queues could need.
+/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop only
+/// aliases that expand a small file beyond what a namespace's queues could need.
 fn limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;

@@ -1,11 +1,12 @@
 //! The chunk row: the metadata of one published batch. The message bytes are in a separate body row.
 //!
-//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and [`FORWARDED`]),
-//! publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue before this
-//! chunk (u64). With [`SAME_EXPIRY`], the shared expiry time (u64, ms) follows. Then comes each message's end
-//! offset (u32) in the body row. Last are the per-message arrays, each present only if flagged: key hash
-//! (u64, 0: none), due time (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0:
-//! none), xxh3-128 of the key (u128). Storing end offsets makes the size of any range one subtraction.
+//! Layout: flags (1 byte: the bits of [`crate::message::attributes`], [`SAME_EXPIRY`], [`KEY_HASHES`] and
+//! [`FORWARDED`]), publish time (u64, ms), xxh3-128 of the body row, and encoded bytes published to the queue
+//! before this chunk (u64). With [`SAME_EXPIRY`], the shared expiry time (u64, ms) follows. Then comes each
+//! message's end offset (u32) in the body row. Last are the per-message arrays, each present only if flagged:
+//! key hash (u64, 0: none), due time (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash
+//! (u128, 0: none), xxh3-128 of the key (u128). Storing end offsets makes the size of any range one
+//! subtraction.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;

@@ -111,8 +111,8 @@ struct Packer {
 }
 
 impl Packer {
-    /// The version for a new cluster to begin with: the highest that all members support. `None` once a command
-    /// was applied; from then on, only an operator raises the version.
+    /// The version for a new cluster to begin with: the highest that all members support. `None` once a
+    /// command was applied; from then on, only an operator raises the version.
     fn first_version(&self) -> Option<u32> {
         read::now_ms(&self.replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
         self.replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()

@@ -3,7 +3,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 38] = [
+const LAYERS: [&str; 39] = [
     "random",
     "error",
     "codec",
@@ -41,6 +41,7 @@ const LAYERS: [&str; 38] = [
     "schedules",
     "request",
     "client",
+    "compat",
     "lib",
 ];
 /// The wire, by the names under which the crate knows it.
@@ -116,8 +117,11 @@ fn leaks(path: &str, text: &str) -> Vec<String> {
 #[test]
 fn nothing_that_the_client_shows_is_of_the_wire() {
     let sources = sources();
-    let broken: Vec<String> =
-        of_the_client(&sources).flat_map(|(_, source)| leaks(&source.path, source.product())).collect();
+    // `compat` keeps the names that were released before this rule.
+    let broken: Vec<String> = of_the_client(&sources)
+        .filter(|(module, _)| *module != "compat")
+        .flat_map(|(_, source)| leaks(&source.path, source.product()))
+        .collect();
     assert_none(
         &broken,
         "a field of a .proto file that is renamed must break nobody's program: give the client a type of its own \
