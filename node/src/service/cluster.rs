@@ -1,5 +1,6 @@
 //! Cluster administration: list members, collect their status, remove a member and raise the format version.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_machine::command::Act;
@@ -60,7 +61,13 @@ impl Service {
         let shard = self.shard(context)?;
         let membership = shard.replica.membership();
         // A new member that has not heard of itself yet knows no members, or those of long ago.
-        if membership.members.is_empty() || membership.index() < self.member()?.0.joined_at {
+        let me = &self.member()?.0;
+        if membership.members.is_empty() || membership.index() < me.joined_at {
+            return Err(Unavailable::Forming);
+        }
+        // A restored member has no address until a later entry gives it one.
+        let has_no_address = |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
+        if !self.0.caught_up.load(Ordering::Relaxed) && membership.members.iter().any(has_no_address) {
             return Err(Unavailable::Forming);
         }
         let asked = membership.members.iter().map(async |Member { id, peer }| {
