@@ -54,7 +54,7 @@ fn every_message_keeps_its_state_and_the_original_is_untouched() {
 
 #[test]
 fn old_data_is_named_as_such_and_never_converted_with_a_loss() {
-    let mut cluster = Cluster::prepare(1, &["--rejoin"]);
+    let mut cluster = Cluster::prepare(3, &["--rejoin"]);
     let old = unpack("refused", cluster.dir());
     convert(&cluster, &["n1", "n1"], &[]).fails(1, &["1 of the 3 voters", "--allow-minority"]);
     convert(&cluster, &["n1", "n2"], &[]).fails(1, &["not stopped cleanly", "start the old release once"]);

@@ -33,7 +33,7 @@ fn the_page_of_every_node_has_the_metrics_of_the_documentation() {
     cluster.quorate(&["queue", "create", "orders", "--max-length", "3", "--max-bytes", "1MiB"]).ok();
     cluster.command(&["publish", "orders", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
     cluster.quorate(&["publish", "orders", "d"]).fails(1, &["QUEUE_FULL"]);
-    cluster.quorate(&["queue", "delete", "none"]).fails(1, &["UNKNOWN_QUEUE"]);
+    cluster.quorate(&["queue", "purge", "none"]).fails(1, &["UNKNOWN_QUEUE"]);
     cluster.quorate(&["receive", "orders", "--count", "1"]).ok();
     let leader = cluster.leader();
     let (status, page) = cluster.nodes()[leader].get("/metrics");
