@@ -181,6 +181,11 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         2,
         &["invalid endpoint", "http://host:port", "QUORATE_ENDPOINT"],
     ),
+    (
+        &["queue", "list", "--ca-cert", "/dev/null", "--endpoint", "https://127.0.0.1:1"],
+        2,
+        &["/dev/null", "check the files given as --ca-cert"],
+    ),
     (&["stat", "q", "--timeout", "0"], 2, &["timeout must be greater than zero", "--timeout 1ms or more"]),
     (&["stat", "q", "--timeout", "5"], 2, &["a number with a unit, such as 500ms", "\"5\" is not"]),
     (

@@ -94,7 +94,7 @@ impl Options {
         builder.timeout(timeout).connector(WaitNotice::new(timeout)).build().map_err(|error| {
             let failure = Failure::from(error.clone());
             match error {
-                Error::Config(_) => Failure { action: self.corrected(), ..failure },
+                Error::Config(problem) => Failure { action: self.corrected(&problem).into(), ..failure },
                 _ => failure,
             }
         })
@@ -129,13 +129,13 @@ impl Options {
     }
 
     /// What to do about options that no client can be built of.
-    fn corrected(&self) -> String {
-        match self.timeout.is_zero() {
-            true => "use --timeout 1ms or more".into(),
-            false => {
-                "set --endpoint or QUORATE_ENDPOINT to http://host:port; separate multiple URLs with commas"
-                    .into()
-            }
+    fn corrected(&self, problem: &str) -> &'static str {
+        if self.timeout.is_zero() {
+            "use --timeout 1ms or more"
+        } else if problem.contains("endpoint") {
+            "set --endpoint or QUORATE_ENDPOINT to http://host:port; separate multiple URLs with commas"
+        } else {
+            "check the files given as --ca-cert, --client-cert, --client-key and --token-file"
         }
     }
 }
