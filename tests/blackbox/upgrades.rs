@@ -132,7 +132,7 @@ fn a_cluster_of_the_first_release_with_segments_is_upgraded_under_load() {
         }
         until_state(&cluster, state);
     }
-    run(&cluster, "user create a:b --admin --token t").fails(2, &["finalize"]);
+    run(&cluster, "user create a:b --admin --token t").fails(1, &["finalize"]);
     load.gap(|| drop(run(&cluster, "cluster upgrade finalize").ok()));
     let forwarded = cluster.stat("dead", "length");
     until("the schedule and the rule go on", s(30), || {
