@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::stream::select;
 use parking_lot::Mutex;
 use quorate_machine::read;
 use quorate_proto::peer::v1::AdoptRequest;
@@ -23,12 +24,13 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{self, Members};
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN, Tls};
+use crate::edge::forward::{Forwarder, handshake};
 use crate::edge::grpc::Api;
 use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
 use crate::edge::listen::slots::Slots;
 use crate::edge::{http, issuer, listen};
 use crate::service::access::Proofs;
-use crate::service::access::jwt::Jwt;
+use crate::service::access::jwt::{Fetched, Jwt};
 use crate::service::access::passwords::Passwords;
 use crate::service::admission::Admission;
 use crate::service::metrics::Gathered;
@@ -269,11 +271,14 @@ async fn listen_and_serve(
     let node =
         LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
     let peer_api = PeerApi::new(node, found.map(|found| as_member(found, parts, &place)), adopt, join);
-    let router = Api::new(service.clone()).router(config.half_read_bytes_max).await;
-    let router = router.map_err(|e| StartError::Service(e.to_string()))?;
     let of_clients = Slots::new("clients", config.client_connections_max);
+    let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
+    let router = Api::new(service.clone()).router(config.half_read_bytes_max, forwarder).await;
+    let router = router.map_err(|e| StartError::Service(e.to_string()))?;
     let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
     let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
+    let peers = listen::incoming(peers, of_peers.clone());
+    let (peers, forwarded) = handshake::split(peers, service.clone(), of_clients.clone());
     let mut servers = vec![
         http::serve(
             service.clone(),
@@ -283,20 +288,24 @@ async fn listen_and_serve(
             of_http,
             stop.clone(),
         ),
-        listen::serve(router, clients, of_clients, stop.clone()),
-        listen::serve(quorate_raft::service::router(peer_api.clone()), peers, of_peers, stop.clone()),
+        listen::serve(router, select(listen::incoming(clients, of_clients), forwarded), stop.clone()),
+        listen::serve(quorate_raft::service::router(peer_api.clone()), peers, stop.clone()),
     ];
-    if let Some((url, fetched)) = to_fetch {
-        let problem = "cannot be a URL in this program; use a file".into();
-        let fetch = parts.fetch_keys.clone().ok_or(Invalid { key: "jwt-keys", problem })?;
-        let fetching = issuer::keep(url, fetch, fetched);
-        let stop = stop.clone();
-        servers.push(tokio::spawn(async move {
-            stop.run_until_cancelled(fetching).await;
-        }));
+    if let Some(to_fetch) = to_fetch {
+        servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
     let servers = Mutex::new(servers);
     Ok(Started { stop, servers, place, service, peer_api, draining })
+}
+
+fn keep_jwt_keys(
+    parts: &Components,
+    (url, fetched): (String, Arc<Fetched>),
+    stop: CancellationToken,
+) -> Result<JoinHandle<()>, Invalid> {
+    let problem = "cannot be a URL in this program; use a file".into();
+    let fetch = parts.fetch_keys.clone().ok_or(Invalid { key: "jwt-keys", problem })?;
+    Ok(tokio::spawn(stop.run_until_cancelled_owned(issuer::keep(url, fetch, fetched)).map(drop)))
 }
 
 /// What the port for health has to know of certificates.

@@ -34,3 +34,10 @@ pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/descriptors.
 
 /// The `domain` of every `google.rpc.ErrorInfo` that a Quorate server attaches to a status.
 pub const ERROR_DOMAIN: &str = "quorate";
+
+/// A request with this header gets `NOT_LEADER` from a follower, instead of being forwarded to the leader.
+pub const REDIRECT_HEADER: &str = "quorate-redirect";
+
+/// The `host:port` of a leader that the client cannot reach. While that node leads, followers forward the
+/// request despite [`REDIRECT_HEADER`].
+pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";

@@ -2,6 +2,7 @@
 //! encodes responses.
 
 mod credentials;
+pub mod forward;
 pub mod grpc;
 pub mod http;
 pub mod issuer;

@@ -11,6 +11,7 @@ pub mod admission;
 mod authenticate;
 mod backup;
 pub mod cluster;
+pub mod connections;
 pub mod consume;
 mod context;
 pub mod describe;
@@ -18,6 +19,7 @@ pub mod diagnose;
 pub mod error;
 pub mod kv;
 mod lead;
+pub mod leader;
 pub mod metrics;
 mod namespaces;
 pub mod process;
@@ -85,6 +87,7 @@ struct Shared {
     proofs: Proofs,
     rate_limiter: RateLimiter,
     send_budget: SendBudget,
+    connections: Arc<connections::Shares>,
     stopping: CancellationToken,
     /// It has what was committed when it came back.
     caught_up: AtomicBool,
@@ -136,6 +139,7 @@ impl Service {
             proofs,
             rate_limiter,
             send_budget,
+            connections: Arc::default(),
             stopping,
             caught_up,
             meters: Arc::default(),

@@ -42,7 +42,7 @@ impl Service {
     }
 
     /// On how many connections there may be producers and consumers of a namespace, and of a user.
-    pub fn connections_max(&self, context: &Context) -> (u64, u64) {
+    pub(super) fn connections_max(&self, context: &Context) -> (u64, u64) {
         let quota = self.quotas(context).map_or(0, |quotas| quotas.connections);
         (if quota == 0 { u64::MAX } else { quota }, self.0.rate_limiter.user_limits().connections_max)
     }

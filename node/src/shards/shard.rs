@@ -52,7 +52,7 @@ impl Shard {
     }
 
     /// The same, once there is a leader or there has been none for a while.
-    async fn await_leader(&self) -> Result<(), Unavailable> {
+    pub(crate) async fn await_leader(&self) -> Result<(), Unavailable> {
         if self.leadership.borrow().leader.is_none() {
             let mut leadership = self.leadership.clone();
             let known = leadership.wait_for(|now| now.leader.is_some());

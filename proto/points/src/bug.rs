@@ -70,6 +70,8 @@ bugs! {
     CallerNotHeld = "caller-not-held", "P13";
     /// A forward rule or a route goes on working after its owner has lost the permission.
     OwnerIgnored = "owner-ignored", "P13";
+    /// A follower redirects every client, also one that cannot reach the leader.
+    FollowerNeverForwards = "follower-never-forwards", "P8";
     /// An open stream goes on after its user has changed.
     StreamsOutliveAccess = "streams-outlive-access", "P13";
     /// What a user may do is not looked at when a command comes in.

@@ -6,6 +6,7 @@ use tonic::Request;
 use crate::edge::credentials::read;
 use crate::edge::listen::Connection;
 use crate::service::access::credentials::Credentials;
+use crate::service::connections::ConnectionId;
 
 /// The credentials of a call; those of its connection if it has none.
 pub(super) fn credentials<T>(request: &Request<T>) -> Credentials {
@@ -20,6 +21,6 @@ pub(super) fn credentials<T>(request: &Request<T>) -> Credentials {
 }
 
 /// Which connection a call came on.
-pub(super) fn connection<T>(request: &Request<T>) -> Option<u64> {
+pub(super) fn connection<T>(request: &Request<T>) -> Option<ConnectionId> {
     request.extensions().get::<Connection>().map(|connection| connection.slot.id())
 }

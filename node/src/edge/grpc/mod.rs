@@ -4,6 +4,7 @@ mod cluster;
 mod consumer;
 mod convert;
 mod credentials;
+mod forward;
 mod kv;
 mod namespaces;
 mod producer;
@@ -15,11 +16,9 @@ mod subscriptions;
 mod transactions;
 mod users;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
-use quorate_machine::reply::Refusal;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::consumer_server::ConsumerServer;
 use quorate_proto::v1::kv_server::KvServer;
@@ -40,12 +39,11 @@ use tonic::{Response, Status, Streaming};
 use tower::layer::util::{Identity, Stack};
 use tower::util::MapResponseLayer;
 
+use super::forward::Forwarder;
 use super::listen::answer::Whole;
 use super::listen::request::HalfRead;
-use super::listen::shares::{Share, Shares};
-use crate::service::access::Principal;
 use crate::service::access::credentials::Credentials;
-use crate::service::error::Overload;
+use crate::service::connections::{ConnectionId, Share};
 use crate::service::{Context, Service};
 use status::Failure;
 
@@ -61,13 +59,13 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Answer = http::Response<Body>;
-/// What stands around every service: bounds on requests that are not complete, and a reason for those that
-/// cannot be read.
-type Layers = Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<HalfRead, Identity>>;
+/// Around every service, from the outside: limits for incomplete requests, forwarding to the leader, and a
+/// reason for requests that cannot be decoded.
+type Layers = Stack<MapResponseLayer<fn(Answer) -> Answer>, Stack<Forwarder, Stack<HalfRead, Identity>>>;
 
 /// All services, each a trait that this implements.
 #[derive(Clone)]
-pub struct Api(Service, Arc<Shares>);
+pub struct Api(Service);
 
 /// The requests of a stream as the service takes them. Ends when the client is gone; what cannot be read is
 /// told.
@@ -84,7 +82,7 @@ fn requests<R, T>(
 impl Api {
     /// The API of a node.
     pub fn new(service: Service) -> Self {
-        Self(service, Arc::default())
+        Self(service)
     }
 
     async fn admit(&self, who: &Credentials, namespace: String) -> Result<Context, Failure> {
@@ -99,27 +97,16 @@ impl Api {
         Ok(response)
     }
 
-    /// Counts a stream's connection among those of its namespace and its user, as long as it is held.
-    fn share(&self, context: &Context, connection: Option<u64>) -> Result<[Option<Share>; 2], Failure> {
-        let Some(connection) = connection else { return Ok([None, None]) };
-        let (of_namespace, of_user) = self.0.connections_max(context);
-        let share = |whose: String, max| self.1.take(whose, connection, max);
-        let in_namespace = share(format!("namespace {}", context.namespace()), of_namespace);
-        if in_namespace.is_none() {
-            return Err(Refusal::QuotaReached { what: "connections", limit: of_namespace }.into());
-        }
-        let Principal::User(user) = context.principal() else { return Ok([in_namespace, None]) };
-        let of_user = share(format!("user {}", user.name), of_user);
-        if of_user.is_none() {
-            return Err(Overload::UserConnections.into());
-        }
-        Ok([in_namespace, of_user])
+    /// Counts a stream's connection against its limits, as long as the result is held.
+    fn share(&self, context: &Context, connection: Option<ConnectionId>) -> Result<Vec<Share>, Failure> {
+        Ok(connection.map_or(Ok(Vec::new()), |connection| self.0.count_connection(context, connection))?)
     }
 
     /// All services on one router, with health and reflection. Half-sent messages hold at most so many bytes.
     pub async fn router(
         &self,
         half_read_bytes_max: usize,
+        forwarder: Forwarder,
     ) -> Result<Router<Layers>, tonic_reflection::server::Error> {
         let (send_budget, meters) = (self.0.send_budget().clone(), self.0.meters());
         let half_read = HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
@@ -141,6 +128,7 @@ impl Api {
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
             .layer(half_read)
+            .layer(forwarder)
             .layer(MapResponseLayer::new(status::with_reason as fn(Answer) -> Answer))
             .add_service(health_service)
             .add_service(reflection)

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use quorate_raft::transport::BoxedIo;
 use quorate_tls::Accepted;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
 use super::slots::Slot;
+use crate::edge::forward::Upstream;
 
 /// A connection has this long to send its first bytes.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,6 +26,10 @@ pub struct Connection {
     pub slot: Arc<Slot>,
     /// The user that the client's certificate names.
     pub user: Option<Arc<str>>,
+    /// Whether a follower opened it on behalf of a client.
+    pub is_forwarded: bool,
+    /// Where this node forwards its requests.
+    pub upstream: Arc<Upstream>,
 }
 
 /// See the module.
@@ -32,6 +37,9 @@ pub struct Guarded {
     io: BoxedIo,
     slot: Arc<Slot>,
     user: Option<Arc<str>>,
+    is_forwarded: bool,
+    /// A byte that the next read returns first.
+    peeked: Option<u8>,
     /// Until the first bytes are there.
     greeting: Option<Greeting>,
 }
@@ -42,11 +50,33 @@ struct Greeting {
 }
 
 impl Guarded {
-    pub(super) fn new(io: BoxedIo, slot: Arc<Slot>, greeting_bytes: usize) -> Self {
+    pub(in crate::edge) fn new(io: BoxedIo, slot: Arc<Slot>, greeting_bytes: usize) -> Self {
         let deadline = Box::pin(tokio::time::sleep(GREETING_TIMEOUT));
         let any: &dyn Any = &*io;
         let user = any.downcast_ref::<Accepted<BoxedIo>>().and_then(|io| Some(io.user()?.into()));
-        Self { io, slot, user, greeting: Some(Greeting { missing_bytes: greeting_bytes, deadline }) }
+        let greeting = Some(Greeting { missing_bytes: greeting_bytes, deadline });
+        Self { io, slot, user, is_forwarded: false, peeked: None, greeting }
+    }
+
+    /// The same connection in another slot, on behalf of a client whose certificate names `user`.
+    pub(in crate::edge) fn into_forwarded(
+        self,
+        slot: Arc<Slot>,
+        user: Option<Arc<str>>,
+        greeting_bytes: usize,
+    ) -> Self {
+        Self { user, is_forwarded: true, ..Self::new(self.io, slot, greeting_bytes) }
+    }
+
+    /// The next byte, which stays to be read.
+    pub(in crate::edge) async fn peek(&mut self) -> io::Result<u8> {
+        let byte = self.read_u8().await?;
+        Ok(*self.peeked.insert(byte))
+    }
+
+    pub(in crate::edge) fn is_encrypted(&self) -> bool {
+        let any: &dyn Any = &*self.io;
+        any.is::<Accepted<BoxedIo>>()
     }
 }
 
@@ -59,6 +89,10 @@ impl AsyncRead for Guarded {
         let this = &mut *self;
         if this.slot.poll_over(cx) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        if let Some(byte) = this.peeked.take_if(|_| buf.remaining() > 0) {
+            buf.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
         }
         let Some(greeting) = &mut this.greeting else { return Pin::new(&mut this.io).poll_read(cx, buf) };
         let before = buf.filled().len();
@@ -110,13 +144,18 @@ impl Connected for Guarded {
     type ConnectInfo = Connection;
 
     fn connect_info(&self) -> Connection {
-        Connection { slot: Arc::clone(&self.slot), user: self.user.clone() }
+        Connection {
+            slot: Arc::clone(&self.slot),
+            user: self.user.clone(),
+            is_forwarded: self.is_forwarded,
+            upstream: Arc::default(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
     use crate::edge::listen::slots::Slots;

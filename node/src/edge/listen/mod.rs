@@ -5,11 +5,11 @@ pub mod answer;
 pub mod descriptors;
 mod guard;
 pub mod request;
-pub mod shares;
 pub mod slots;
 
 use std::time::Duration;
 
+use futures::{Stream, StreamExt as _};
 use quorate_raft::transport::{BoxedIo, Listener};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -26,13 +26,12 @@ const GRACE: Duration = Duration::from_secs(2);
 /// How often connections are looked for that have been idle for too long.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// What opens an HTTP/2 connection, in bytes.
-const HTTP2_PREFACE_BYTES: usize = 24;
+pub(super) const HTTP2_PREFACE_BYTES: usize = 24;
 
 /// Serves gRPC until `stop` is cancelled and the open calls have ended, or their grace has.
 pub fn serve<L>(
     router: Router<L>,
-    listener: Box<dyn Listener>,
-    slots: Slots,
+    incoming: impl Stream<Item = Guarded> + Send + 'static,
     stop: CancellationToken,
 ) -> JoinHandle<()>
 where
@@ -46,12 +45,17 @@ where
         + Send
         + 'static,
 {
-    let incoming = futures::stream::unfold((listener, slots), |(mut listener, slots)| async move {
-        let io = accept(&mut listener, &slots, HTTP2_PREFACE_BYTES).await;
-        Some((Ok::<Guarded, std::io::Error>(io), (listener, slots)))
-    });
+    let incoming = incoming.map(Ok::<Guarded, std::io::Error>);
     let graceful = router.serve_with_incoming_shutdown(Box::pin(incoming), stop.clone().cancelled_owned());
     tokio::spawn(until_cut(stop, async move { graceful.await.map_err(|e| e.to_string()) }))
+}
+
+/// The HTTP/2 connections of a port.
+pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item = Guarded> {
+    futures::stream::unfold((listener, slots), |(mut listener, slots)| async move {
+        let io = accept(&mut listener, &slots, HTTP2_PREFACE_BYTES).await;
+        Some((io, (listener, slots)))
+    })
 }
 
 /// The next connection that has a slot, however many fail or are one too many before it. It has to send

@@ -15,6 +15,8 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::service::connections::ConnectionId;
+
 /// A connection without a call is closed after this long. Pings of HTTP/2 are no use of it.
 pub const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Connections that are refused are counted, and told of this often at most.
@@ -140,9 +142,9 @@ impl Ending {
 }
 
 impl Slot {
-    /// Which connection it is, of those of its port.
-    pub fn id(&self) -> u64 {
-        self.id
+    /// Which connection it is.
+    pub fn id(&self) -> ConnectionId {
+        (self.shared.whose, self.id)
     }
 
     /// Ends the connection.
@@ -168,7 +170,7 @@ impl Slot {
     }
 
     /// Begins a call.
-    pub(super) fn call(self: &Arc<Self>) -> Call {
+    pub(in crate::edge) fn call(self: &Arc<Self>) -> Call {
         let mut table = self.shared.table.lock();
         if let Some(open) = table.open.get_mut(&self.id) {
             open.calls += 1;

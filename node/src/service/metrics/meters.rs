@@ -21,6 +21,7 @@ pub struct Meters {
     refused: Mutex<BTreeMap<Reason, u64>>,
     refused_calls: Mutex<BTreeMap<String, u64>>,
     failed_logins: AtomicU64,
+    forwarded: AtomicU64,
     scheduled: AtomicU64,
     schedules_late: AtomicU64,
     backup_ms: AtomicU64,
@@ -37,6 +38,7 @@ impl Default for Meters {
             refused: Mutex::default(),
             refused_calls: Mutex::default(),
             failed_logins: AtomicU64::default(),
+            forwarded: AtomicU64::default(),
             scheduled: AtomicU64::default(),
             schedules_late: AtomicU64::default(),
             backup_ms: AtomicU64::default(),
@@ -75,6 +77,11 @@ impl Meters {
     /// Somebody showed credentials that do not hold.
     pub fn failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A call was forwarded to the leader.
+    pub fn forwarded_call(&self) {
+        self.forwarded.fetch_add(1, Ordering::Relaxed);
     }
 
     /// A schedule published a message.
@@ -122,6 +129,10 @@ impl Meters {
 
     pub(super) fn failed_logins(&self) -> u64 {
         self.failed_logins.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn forwarded_calls(&self) -> u64 {
+        self.forwarded.load(Ordering::Relaxed)
     }
 
     pub(super) fn refusals(&self) -> BTreeMap<Reason, u64> {

@@ -25,6 +25,7 @@ impl Service {
         samples.push(&m::DELIVERY, &[], Value::Histogram(waited));
         samples.add(&m::PUBLISHED, &[], meters.messages());
         samples.add(&m::FAILED_LOGINS, &[], meters.failed_logins());
+        samples.add(&m::FORWARDED_CALLS, &[], meters.forwarded_calls());
         let (scheduled, late) = meters.schedules();
         samples.add(&m::SCHEDULED, &[], scheduled);
         samples.add(&m::SCHEDULES_LATE, &[], late);

@@ -4,21 +4,50 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_machine::reply::Refusal;
+
+use super::access::Principal;
+use super::error::{CommandError, Overload};
+use super::{Context, Service};
+
+/// A client's connection: the name of its port, and its number there.
+pub type ConnectionId = (&'static str, u64);
+
+impl Service {
+    /// Counts a stream's connection against its namespace and its user, until the result is dropped.
+    ///
+    /// # Errors
+    /// Either has reached its connection limit.
+    pub fn count_connection(
+        &self,
+        context: &Context,
+        connection: ConnectionId,
+    ) -> Result<Vec<Share>, CommandError> {
+        let (of_namespace, of_user) = self.connections_max(context);
+        let take = |whose: String, max| self.0.connections.take(whose, connection, max);
+        let quota = Refusal::QuotaReached { what: "connections", limit: of_namespace };
+        let mut shares = vec![take(format!("namespace {}", context.namespace()), of_namespace).ok_or(quota)?];
+        if let Principal::User(user) = context.principal() {
+            shares.push(take(format!("user {}", user.name), of_user).ok_or(Overload::UserConnections)?);
+        }
+        Ok(shares)
+    }
+}
 
 /// Streams by whose they are and their connections.
 #[derive(Default)]
-pub struct Shares(Mutex<BTreeMap<String, BTreeMap<u64, usize>>>);
+pub(super) struct Shares(Mutex<BTreeMap<String, BTreeMap<ConnectionId, usize>>>);
 
 /// A stream that is counted until it is dropped.
 pub struct Share {
     all: Arc<Shares>,
     whose: String,
-    connection: u64,
+    connection: ConnectionId,
 }
 
 impl Shares {
     /// Counts a stream; `None` if that would be one connection more than `max`.
-    pub fn take(self: &Arc<Self>, whose: String, connection: u64, max: u64) -> Option<Share> {
+    fn take(self: &Arc<Self>, whose: String, connection: ConnectionId, max: u64) -> Option<Share> {
         let mut all = self.0.lock();
         let connections = all.entry(whose.clone()).or_default();
         if !connections.contains_key(&connection) && connections.len() as u64 >= max {
@@ -55,11 +84,14 @@ mod tests {
     #[test]
     fn connections_count_and_not_streams() {
         let all = Arc::new(Shares::default());
-        let take = |connection, max| all.take("ada".into(), connection, max);
+        let take = |connection, max| all.take("ada".into(), ("clients", connection), max);
         let (first, again, other) = (take(1, 2), take(1, 2), take(2, 2));
         assert!(first.is_some() && again.is_some() && other.is_some());
         assert!(take(3, 2).is_none() && take(2, 2).is_some(), "a third connection is one too many");
-        assert!(all.take("ben".into(), 3, 1).is_some() && all.take("cleo".into(), 3, 0).is_none());
+        assert!(
+            all.take("ben".into(), ("clients", 3), 1).is_some()
+                && all.take("cleo".into(), ("clients", 3), 0).is_none()
+        );
         drop(first);
         assert!(take(3, 2).is_none(), "the first still has a stream");
         drop((again, other));

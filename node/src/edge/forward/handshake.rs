@@ -1,0 +1,138 @@
+//! Turns a connection to the leader's peer port into a client connection.
+//!
+//! The follower sends the following, big-endian, and the leader confirms with the byte 1. HTTP/2 follows. A
+//! node that does not forward, or is another member, closes the connection.
+//!
+//! ```text
+//! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the user of the client's certificate
+//! ```
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _};
+use quorate_raft::transport::BoxedIo;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::edge::listen::descriptors::PEER_CONNECTIONS_MAX;
+use crate::edge::listen::slots::Slots;
+use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
+use crate::service::Service;
+use crate::service::leader::MemberId;
+
+/// Its first byte differs from that of the HTTP/2 preface, with which Raft's connections begin.
+const MAGIC: [u8; 4] = *b"FWD1";
+const CONFIRMED: u8 = 1;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The follower's side. `user` is the one that the client's certificate names.
+pub(super) async fn request(io: &mut BoxedIo, leader: MemberId, user: Option<&str>) -> io::Result<()> {
+    let user = user.unwrap_or_default().as_bytes();
+    let length = u16::try_from(user.len()).map_err(io::Error::other)?;
+    let parts = [&MAGIC[..], &leader.cluster_id, &leader.node_id.to_be_bytes(), &length.to_be_bytes(), user];
+    io.write_all(&parts.concat()).await?;
+    io.flush().await?;
+    match io.read_u8().await? {
+        CONFIRMED => Ok(()),
+        _ => Err(io::Error::other("its release does not accept forwarded requests")),
+    }
+}
+
+/// Splits the peer port's connections into Raft's and forwarded ones, which take one of the `clients`' slots.
+/// The second stream advances only while the first one is polled.
+pub fn split(
+    incoming: impl Stream<Item = Guarded>,
+    service: Service,
+    clients: Slots,
+) -> (impl Stream<Item = Guarded>, impl Stream<Item = Guarded>) {
+    let (to_clients, forwarded) = mpsc::channel(1);
+    let sort = move |mut io: Guarded| {
+        let (me, clients, to_clients) = (service.member_id(), clients.clone(), to_clients.clone());
+        async move {
+            if io.peek().await.ok()? != MAGIC[0] {
+                return Some(io);
+            }
+            match tokio::time::timeout(TIMEOUT, accept(io, me, &clients)).await.ok()? {
+                Ok(io) => drop(to_clients.send(io).await),
+                Err(error) => tracing::debug!("rejected a forwarded connection: {error}"),
+            }
+            None
+        }
+    };
+    // More than there are slots, so that a new connection can always evict a silent one.
+    let of_raft =
+        incoming.map(sort).buffer_unordered(2 * PEER_CONNECTIONS_MAX).filter_map(std::future::ready);
+    (of_raft, ReceiverStream::new(forwarded))
+}
+
+async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::Result<Guarded> {
+    let (leader, user) = read(&mut io).await?;
+    if Some(leader) != me {
+        return Err(io::Error::other("it is meant for another node or cluster"));
+    }
+    // Only TLS proves that the sender is a member, and without TLS no client has a certificate.
+    if user.is_some() && !io.is_encrypted() {
+        return Err(io::Error::other("it names a user, but the peer port has no TLS"));
+    }
+    let slot = clients.take().ok_or_else(|| io::Error::other("connection limit reached"))?;
+    let mut io = io.into_forwarded(slot, user, HTTP2_PREFACE_BYTES);
+    io.write_all(&[CONFIRMED]).await?;
+    io.flush().await?;
+    Ok(io)
+}
+
+async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(MemberId, Option<Arc<str>>)> {
+    let (mut magic, mut cluster_id) = ([0; 4], [0; 16]);
+    io.read_exact(&mut magic).await?;
+    if magic != MAGIC {
+        return Err(io::Error::other("unknown protocol"));
+    }
+    io.read_exact(&mut cluster_id).await?;
+    let node_id = io.read_u64().await?;
+    let mut user = vec![0; io.read_u16().await?.into()];
+    io.read_exact(&mut user).await?;
+    let user = String::from_utf8(user).map_err(io::Error::other)?;
+    Ok((MemberId { cluster_id, node_id }, (!user.is_empty()).then(|| user.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: MemberId = MemberId { cluster_id: [7; 16], node_id: 2 };
+
+    /// Whether both sides agree on a connection.
+    async fn is_accepted(leader: MemberId, user: Option<&str>, clients: &Slots) -> bool {
+        let (follower, server) = tokio::io::duplex(64);
+        let slot = Slots::new("peers", 1).take().expect("a slot");
+        let server = Guarded::new(Box::new(server), slot, HTTP2_PREFACE_BYTES);
+        let mut follower: BoxedIo = Box::new(follower);
+        let (asked, accepted) =
+            tokio::join!(request(&mut follower, leader, user), accept(server, Some(ME), clients));
+        assert_eq!(asked.is_ok(), accepted.is_ok());
+        asked.is_ok()
+    }
+
+    #[tokio::test]
+    async fn only_the_named_member_accepts() {
+        let clients = Slots::new("clients", 1);
+        assert!(is_accepted(ME, None, &clients).await);
+        assert!(!is_accepted(MemberId { node_id: 3, ..ME }, None, &clients).await);
+        assert!(!is_accepted(MemberId { cluster_id: [8; 16], ..ME }, None, &clients).await);
+    }
+
+    #[tokio::test]
+    async fn a_user_is_not_believed_without_tls() {
+        assert!(!is_accepted(ME, Some("ada"), &Slots::new("clients", 1)).await);
+    }
+
+    #[tokio::test]
+    async fn it_counts_against_the_limit_for_clients() {
+        let clients = Slots::new("clients", 1);
+        let _in_use = clients.take().expect("a slot").call();
+        assert!(!is_accepted(ME, None, &clients).await);
+    }
+}

@@ -1,0 +1,106 @@
+//! Forwards a follower's requests to the leader, so that clients can use any node.
+//!
+//! For each client connection that needs it, the follower opens one connection to the leader's peer port.
+//! After a [`handshake`], the leader serves it like a client's own connection, so its limits and quotas apply
+//! unchanged. See `docs/adr/015-forwarding.md`.
+
+pub mod handshake;
+mod link;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response};
+use quorate_raft::transport::Transport;
+use quorate_simpoint::{Bug, planted};
+use tokio::sync::Semaphore;
+use tonic::body::Body;
+
+use super::listen::Connection;
+use super::listen::slots::Slots;
+use crate::service::Service;
+use crate::service::leader::Leader;
+use link::Link;
+
+pub use link::{Lost, Relayed, Upstream};
+
+/// For finding the leader and connecting to it.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader that cannot be reached has probably failed, so its successor is awaited for this long.
+const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
+/// Each handshake takes a slot on the leader's peer port. A burst must not evict Raft's connections there.
+const HANDSHAKES_MAX: usize = 16;
+
+/// Forwards requests. Clones share its limits.
+#[derive(Clone)]
+pub struct Forwarder(Arc<Shared>);
+
+struct Shared {
+    service: Service,
+    peers: Arc<dyn Transport>,
+    slots: Slots,
+    handshakes: Semaphore,
+}
+
+/// What became of a request.
+pub enum Forwarded {
+    /// The leader responded.
+    Answered(Response<Relayed>),
+    /// It was not sent. This node has to answer it, usually with `NOT_LEADER`.
+    Kept(Request<Body>),
+    /// It was sent, and may have taken effect.
+    Lost(Lost),
+}
+
+impl Forwarder {
+    /// `peers` reaches other members. Each connection to the leader takes one of the clients' `slots`.
+    pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
+        Self(Arc::new(Shared { service, peers, slots, handshakes: Semaphore::new(HANDSHAKES_MAX) }))
+    }
+
+    /// Whether requests may have to be forwarded at the moment.
+    pub fn is_needed(&self) -> bool {
+        self.0.service.is_follower() && !planted(Bug::FollowerNeverForwards)
+    }
+
+    /// Sends a request to the leader; with `only_to`, only if that is the leader's client address.
+    pub async fn forward(&self, request: Request<Body>, only_to: Option<String>) -> Forwarded {
+        // One hop at most: two nodes that take each other for the leader must not form a loop.
+        let connection = request.extensions().get::<Connection>().filter(|it| !it.is_forwarded).cloned();
+        let Some(connection) = connection else { return Forwarded::Kept(request) };
+        let link = tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, only_to)).await;
+        let Ok(Some(link)) = link else { return Forwarded::Kept(request) };
+        self.0.service.meters().forwarded_call();
+        link.send(request, self.0.service.stopping()).await
+    }
+
+    async fn link(&self, connection: &Connection, only_to: Option<String>) -> Option<Link> {
+        let is_wanted = |leader: &Leader| only_to.as_ref().is_none_or(|addr| *addr == leader.client_addr);
+        loop {
+            let leader = self.0.service.other_leader().await.filter(is_wanted)?;
+            let connected = async {
+                let link = connection.upstream.link_to(leader.id, self.connect(connection, &leader)).await;
+                if let Err(error) = &link {
+                    tracing::debug!("cannot forward to the leader at {}: {error}", leader.peer_addr);
+                    tokio::time::sleep(SUCCESSOR_WAIT).await;
+                }
+                link.ok()
+            };
+            tokio::select! {
+                biased;
+                () = self.0.service.leader_replaced(&leader) => {}
+                link = connected => return link,
+            }
+        }
+    }
+
+    async fn connect(&self, connection: &Connection, leader: &Leader) -> std::io::Result<Link> {
+        let _permit = self.0.handshakes.acquire().await.map_err(std::io::Error::other)?;
+        let slot = self.0.slots.take().ok_or_else(|| std::io::Error::other("connection limit reached"))?;
+        // A slot without a call counts as idle, and could be evicted during the handshake.
+        let _call = slot.call();
+        let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
+        handshake::request(&mut io, leader.id, connection.user.as_deref()).await?;
+        Link::over(io, slot, leader.id).await
+    }
+}

@@ -1,0 +1,102 @@
+//! Decides which gRPC calls a follower forwards, and reports a lost leader as a gRPC status.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either};
+use http::{HeaderMap, Request, Response};
+use http_body::Frame;
+use quorate_proto::{REDIRECT_HEADER, UNREACHABLE_HEADER};
+use tonic::Status;
+use tonic::body::Body;
+use tower::ServiceExt as _;
+
+use super::status::Failure;
+use crate::edge::forward::{Forwarded, Forwarder, Relayed};
+
+/// The methods of `Cluster` that any member serves itself.
+const LOCAL: [&str; 8] = ["Members", "Status", "Version", "Diagnose", "Drain", "Compact", "Scrub", "Recover"];
+
+/// Health checks and reflection are local, too.
+fn needs_leader(path: &str) -> bool {
+    let is_local = path.strip_prefix("/quorate.v1.Cluster/").is_some_and(|method| LOCAL.contains(&method));
+    path.starts_with("/quorate.v1.") && !is_local
+}
+
+impl<S> tower::Layer<S> for Forwarder {
+    type Service = Forwarding<S>;
+
+    fn layer(&self, local: S) -> Forwarding<S> {
+        Forwarding { local, forwarder: self.clone() }
+    }
+}
+
+/// Forwards calls that need the leader, and passes the others to the local services.
+#[derive(Clone)]
+pub struct Forwarding<S> {
+    local: S,
+    forwarder: Forwarder,
+}
+
+impl<S> tower::Service<Request<Body>> for Forwarding<S>
+where
+    S: tower::Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.local.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if !self.forwarder.is_needed() || !needs_leader(request.uri().path()) {
+            return Either::Left(self.local.call(request));
+        }
+        let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+        let only_to = match (header(REDIRECT_HEADER), header(UNREACHABLE_HEADER)) {
+            (Some("true"), None) => return Either::Left(self.local.call(request)),
+            (Some("true"), unreachable) => unreachable.map(str::to_owned),
+            _ => None,
+        };
+        let Self { local, forwarder } = self.clone();
+        Either::Right(Box::pin(async move {
+            match forwarder.forward(request, only_to).await {
+                Forwarded::Answered(response) => Ok(response.map(|body| Body::new(WithStatus(Some(body))))),
+                Forwarded::Kept(request) => local.oneshot(request).await,
+                Forwarded::Lost(lost) => Ok(Status::from(Failure::from(lost)).into_http()),
+            }
+        }))
+    }
+}
+
+/// Ends a broken response with trailers. A body's error would reset the stream without a reason.
+struct WithStatus(Option<Relayed>);
+
+impl http_body::Body for WithStatus {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some(body) = &mut self.0 else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        Poll::Ready(frame.map(|frame| {
+            frame.or_else(|lost| {
+                self.0 = None;
+                let mut trailers = HeaderMap::new();
+                Status::from(Failure::from(lost)).add_header(&mut trailers)?;
+                Ok(Frame::trailers(trailers))
+            })
+        }))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(Relayed::is_end_stream)
+    }
+}
