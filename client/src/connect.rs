@@ -18,9 +18,24 @@ use tonic::transport::Endpoint;
 
 use crate::credentials::Credentials;
 use crate::error::Error;
+use crate::redirects::Redirects;
 
-/// A connection to one address, over which each call says who asks.
-pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Credentials>;
+/// A connection to one address.
+pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Headers>;
+
+/// What every call carries.
+#[derive(Clone)]
+pub(crate) struct Headers {
+    pub(crate) credentials: Credentials,
+    pub(crate) redirects: Redirects,
+}
+
+impl tonic::service::Interceptor for Headers {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
+        self.redirects.add_headers(request.metadata_mut());
+        self.credentials.call(request)
+    }
+}
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -112,7 +127,6 @@ impl Address {
         Ok(Self(format!("{}:{port}", authority.host())))
     }
 
-    #[cfg(test)]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -134,7 +148,7 @@ impl fmt::Debug for Address {
 pub(crate) fn channel(
     address: &Address,
     connector: &Arc<dyn Connector>,
-    credentials: &Credentials,
+    headers: &Headers,
 ) -> Result<Channel, Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Error::Config(format!("invalid endpoint {address}: {error}")))?
@@ -146,7 +160,7 @@ pub(crate) fn channel(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let channel = endpoint.connect_with_connector_lazy(Adapter(connector.clone()));
-    Ok(InterceptedService::new(channel, credentials.clone()))
+    Ok(InterceptedService::new(channel, headers.clone()))
 }
 
 /// A [`Connector`] as tonic wants it.

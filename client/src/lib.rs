@@ -81,6 +81,7 @@ mod queue;
 mod queues;
 mod random;
 mod reader;
+mod redirects;
 mod request;
 mod router;
 mod schedules;

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_proto::v1;
@@ -15,10 +16,11 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use crate::backoff::Backoff;
-use crate::connect::{Address, Channel, Connector, channel};
+use crate::connect::{Address, Channel, Connector, Headers, channel};
 use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error};
 use crate::random::Random;
+use crate::redirects::Redirects;
 use crate::silence::ASK_DURING_ELECTION;
 use crate::status::{Verdict, judge};
 
@@ -37,7 +39,7 @@ const HOPS_MAX: u32 = 2;
 /// Routes calls to the leader. Shared by everything that one [`crate::Client`] hands out.
 pub(crate) struct Router {
     connector: Arc<dyn Connector>,
-    credentials: Credentials,
+    headers: Headers,
     random: Arc<dyn Random>,
     known: Mutex<Known>,
 }
@@ -69,6 +71,8 @@ pub(crate) struct Led<T> {
 pub(crate) struct Leader {
     address: Address,
     channel_made: Instant,
+    /// The real leader, if `address` only forwards to it.
+    behind: Option<Address>,
 }
 
 /// A call that failed, and whether one of its attempts may have taken effect.
@@ -107,7 +111,8 @@ impl Router {
             next: 0,
             members_from: None,
         };
-        Self { connector, credentials, random, known: Mutex::new(known) }
+        let headers = Headers { credentials, redirects: Redirects::default() };
+        Self { connector, headers, random, known: Mutex::new(known) }
     }
 
     pub(crate) fn random(&self) -> &dyn Random {
@@ -123,7 +128,7 @@ impl Router {
         let started = Instant::now();
         let mut backoff = Backoff::new();
         let (mut maybe_applied, mut hops, mut asked, mut busy) = (false, 0, 0, None);
-        let mut patience = ATTEMPT_FIRST;
+        let (mut patience, mut redirect) = (ATTEMPT_FIRST, None);
         loop {
             let (address, (channel, channel_made)) =
                 self.pick().map_err(|error| Failed { error, maybe_applied })?;
@@ -136,10 +141,14 @@ impl Router {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);
             }
+            // A node's own errors have details.
+            let is_silent = !matches!(&result, Ok(Err(status)) if !status.details().is_empty());
+            let referrer =
+                redirect.take().filter(|(_, to)| *to == address && is_silent).map(|(from, _)| from);
             let verdict = match answer_of(result) {
                 Ok(value) => {
-                    self.found(&address).await;
-                    return Ok(Led { value, leader: Leader { address, channel_made } });
+                    let behind = self.found(&address).await;
+                    return Ok(Led { value, leader: Leader { address, channel_made, behind } });
                 }
                 Err(verdict) => verdict,
             };
@@ -148,15 +157,21 @@ impl Router {
                 Verdict::Certain(error) => return Err(Failed { error, maybe_applied }),
                 Verdict::Elsewhere { leader, answer } => {
                     hops += 1;
+                    redirect = leader.clone().map(|leader| (address.clone(), leader));
+                    // The leader's address leads to another node, as through a load balancer.
+                    if leader.as_ref() == Some(&address) {
+                        self.have_forwarded(&address);
+                    }
                     self.left(&address, leader.clone(), answer);
                     leader.is_none_or(|leader| leader == address || hops > HOPS_MAX)
                 }
                 Verdict::Again { answer, applied, busy: overloaded } => {
                     maybe_applied |= applied;
                     busy = overloaded.then(|| answer.clone());
-                    let stay = overloaded.then(|| address.clone());
-                    self.left(&address, stay, answer);
-                    true
+                    let forwarder = referrer.filter(|_| self.have_forwarded(&address));
+                    let pause = forwarder.is_none();
+                    self.left(&address, overloaded.then(|| address.clone()).or(forwarder), answer);
+                    pause
                 }
             };
             // A whole round goes by without a pause: whoever is alive is found at once.
@@ -223,6 +238,14 @@ impl Router {
 
     /// Asks the other nodes whether one of them leads in place of `current`, which has gone silent.
     pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
+        // The other nodes may be unreachable too, so a forwarding node is asked first.
+        if let Some(behind) = &current.behind
+            && let Ok((channel, made)) = self.channel(&current.address)
+            && let Some(answer) = members(channel).await
+        {
+            return made != current.channel_made
+                || leader_of(&answer).is_some_and(|leader| leader != *behind);
+        }
         match self.ask_others(&current.address).await {
             Heard::Moved => return true,
             Heard::NoLeader => return false,
@@ -329,7 +352,7 @@ impl Router {
         if let Some(made) = known.channels.get(address) {
             return Ok(made.clone());
         }
-        let made = (channel(address, &self.connector, &self.credentials)?, Instant::now());
+        let made = (channel(address, &self.connector, &self.headers)?, Instant::now());
         known.channels.insert(address.clone(), made.clone());
         Ok(made)
     }
@@ -348,22 +371,50 @@ impl Router {
         }
     }
 
-    async fn found(&self, leader: &Address) {
+    /// Has followers forward calls to the leader at `address`. Returns whether that is new.
+    fn have_forwarded(&self, address: &Address) -> bool {
+        let is_new = self.headers.redirects.set_unreachable(address.as_str());
+        if is_new {
+            // The endpoints that the user gave are the most likely to be reachable.
+            let mut known = self.known.lock();
+            (known.next, known.members_from) = (0, None);
+        }
+        is_new
+    }
+
+    /// Notes that `answered` serves calls. Returns the leader, if that node only forwards to it.
+    async fn found(&self, answered: &Address) -> Option<Address> {
         let channel = {
             let mut known = self.known.lock();
-            known.leader = Some(leader.clone());
+            known.leader = Some(answered.clone());
             known.answers.clear();
-            if known.members_from.as_ref() == Some(leader) {
-                return;
+            let is_new = known.members_from.as_ref() != Some(answered);
+            if is_new {
+                known.members_from = Some(answered.clone());
             }
-            known.members_from = Some(leader.clone());
-            known.channels.get(leader).map(|(channel, _)| channel.clone())
+            known.channels.get(answered).filter(|_| is_new).map(|(channel, _)| channel.clone())
         };
         // Members are learnt while there is a leader, so that its loss leaves somebody to ask.
-        let Some(channel) = channel else { return };
-        let Some(answer) = members(channel).await else { return };
+        if let Some(Some(answer)) = OptionFuture::from(channel.map(members)).await {
+            self.learn(&answer);
+        }
+        let behind = Address::parse(&self.headers.redirects.unreachable()?).ok()?;
+        if behind != *answered && self.headers.redirects.take_probe() {
+            let (channel, _) = self.channel(&behind).ok()?;
+            let (redirects, address) = (self.headers.redirects.clone(), behind.clone());
+            // In the background, since an unreachable address may take until the timeout.
+            tokio::spawn(async move { members(channel).await.map(|_| redirects.forget(address.as_str())) });
+        }
+        Some(behind)
+    }
+
+    fn learn(&self, answer: &v1::MembersResponse) {
+        let leader = leader_of(answer).map(|leader| leader.to_string());
+        if let Some(former) = self.headers.redirects.unreachable().filter(|it| Some(it) != leader.as_ref()) {
+            self.headers.redirects.forget(&former);
+        }
         let mut known = self.known.lock();
-        for member in answer.members {
+        for member in &answer.members {
             if let Ok(address) = Address::parse(&member.client_addr)
                 && !known.addresses.contains(&address)
             {

@@ -27,6 +27,7 @@ mod examples;
 mod failover;
 mod features;
 mod foreign;
+mod forwarding;
 mod guide;
 mod harness;
 mod help;

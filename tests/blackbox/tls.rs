@@ -24,7 +24,11 @@ fn tls(dir: &Path, args: &[&str]) {
 
 impl Secured {
     fn start() -> Self {
-        let mut cluster = Cluster::prepare(3, &[]);
+        Self::start_with(&[])
+    }
+
+    fn start_with(more: &[&str]) -> Self {
+        let mut cluster = Cluster::prepare(3, more);
         let dir = cluster.dir().join("tls");
         tls(&dir, &["init"]);
         tls(&dir, &["issue", "app", "--client"]);
@@ -150,6 +154,31 @@ fn a_certificate_stands_for_the_user_that_it_names() {
     secured.quorate(&["queue", "create", "app-1"]).ok();
     secured.quorate(&["queue", "create", "other"]).fails(1, &["PERMISSION_DENIED"]);
     secured.command("ca", Some("other"), &["whoami"]).run().fails(1, &["UNAUTHENTICATED"]);
+}
+
+#[test]
+fn a_certificate_keeps_its_user_when_a_follower_forwards() {
+    // Nothing listens at the advertised address, so a redirect leads nowhere.
+    let secured = Secured::start_with(&["--advertise-client-addr", &format!("127.0.0.1:{}", ports::free())]);
+    tls(&secured.dir, &["issue", "other", "--client"]);
+    let status = secured.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
+    let name = &status.iter().find(|node| node["role"] == "follower").expect("a follower")["name"];
+    let follower = secured.cluster.nodes().iter().find(|node| name == &node.name).expect("its node");
+    let endpoint = format!("https://{}", follower.client_addr);
+    let run = |own, line: &str| {
+        let args: Vec<&str> = line.split(' ').chain(["--endpoint", &endpoint]).collect();
+        secured.command("ca", Some(own), &args).run()
+    };
+    let token = secured.dir.join("ada.token").display().to_string();
+    run("app", &format!("user create ada --admin --token t --to {token}")).ok();
+    run("app", &format!("user create app --token-file {token}")).ok();
+    run("app", &format!("grant add app manage app-* --token-file {token}")).ok();
+    assert!(run("app", "whoami").ok().stdout.starts_with("app, authenticated with a client certificate"));
+    run("app", "queue create app-1").ok();
+    run("app", "queue create other").fails(1, &["PERMISSION_DENIED"]);
+    run("other", "queue create app-2").fails(1, &["UNAUTHENTICATED"]);
+    let audit = run("app", &format!("audit -o json --token-file {token}")).ok().lines();
+    assert!(audit.iter().any(|record| record["subject"] == "app-1" && record["user"] == "app"), "{audit:?}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod clock;
 mod compact;
 mod drain;
 mod failover;
+mod forward;
 mod founder;
 mod recover;
 mod relocate;
@@ -41,6 +42,8 @@ pub(crate) enum Drill {
     Founder,
     /// Leaders crash, fall silent and stop, and work resumes within the promised time.
     Failover,
+    /// Clients reach one node only, which forwards to leaders that fail.
+    Forward,
     /// A revoked token ends its streams within the promised time.
     Revoke,
     /// Compaction of each node.
@@ -75,6 +78,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
         Drill::Failover => failover::run(stage),
+        Drill::Forward => forward::run(stage),
         Drill::Revoke => revoke::run(stage),
         Drill::Compact => compact::run(stage),
         Drill::Drain => drain::run(stage),

@@ -18,7 +18,7 @@ use crate::world::{DiskSpeed, Phase, World, WorldOptions};
 
 pub(super) const NODES: Range<usize> = 0..3;
 /// The hosts of the two clients.
-const LOAD: usize = 0;
+pub(super) const LOAD: usize = 0;
 pub(super) const OPERATOR: usize = 1;
 /// All that has to happen happens within this.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,12 +4,13 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 12] = [
+pub const DRILLS: [(&str, &[&str]); 13] = [
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),
     ("founder", &["member-says-new"]),
     ("failover", &["refusal-ignored"]),
+    ("forward", &["follower-never-forwards"]),
     ("revoke", &["streams-outlive-access"]),
     ("compact", &["compaction-forgets-log", "compaction-without-sync"]),
     ("drain", &["drain-ignored"]),

@@ -3,7 +3,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 39] = [
+const LAYERS: [&str; 40] = [
     "random",
     "error",
     "codec",
@@ -13,6 +13,7 @@ const LAYERS: [&str; 39] = [
     "message",
     "trace",
     "credentials",
+    "redirects",
     "connect",
     "tls",
     "status",

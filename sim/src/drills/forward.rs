@@ -1,0 +1,33 @@
+//! The load reaches one node only, which forwards while the other two lead and fail.
+
+use super::stage::{LOAD, NODES, Outcome, Stage};
+use crate::disk::Loss;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    let (client, gateway) = (NODES.len() + LOAD, stage.any_node());
+    let others = [1, 2].map(|step| (gateway + step) % NODES.len());
+    for node in others {
+        let world = &mut stage.world;
+        world.net.cut(&mut world.sim, client, node);
+        world.net.cut(&mut world.sim, node, client);
+    }
+    for (round, leader) in others.into_iter().cycle().take(4).enumerate() {
+        stage.ask_about(leader, "lead", async |client, name| {
+            client.cluster().transfer_leader(Some(&name)).await
+        })?;
+        stage.work(10)?;
+        match round {
+            0 => stage.world.crash(leader, Loss::Nothing),
+            1 => stage.world.crash(leader, Loss::Unsynced),
+            2 => stage.stop(leader)?,
+            _ => stage.stop(gateway)?,
+        }
+        stage.heal()?;
+    }
+    for node in others {
+        let world = &mut stage.world;
+        world.net.mend(&mut world.sim, client, node);
+        world.net.mend(&mut world.sim, node, client);
+    }
+    Ok(())
+}
