@@ -2,7 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
+use quorate_node::clock::Clock;
+use quorate_node::{Components, Config, Node};
 use quorate_proto::v1::receive_request::Request;
 use quorate_proto::v1::receive_response::Response;
 use quorate_proto::v1::{self, consumer_client::ConsumerClient, state_client::StateClient};
@@ -26,6 +29,27 @@ fn convert(cluster: &Cluster, nodes: &[&str], flags: &[&str]) -> crate::harness:
     cluster.quorate(&[&["cluster", "convert", "--data-dir", &to], &from[..], flags].concat())
 }
 
+/// Just after the fixtures were written. By the real clock, their leases and delays have ended.
+struct BackThen;
+
+impl Clock for BackThen {
+    fn now_ms(&self) -> u64 {
+        1_798_460_460_000
+    }
+}
+
+async fn start_back_then(node: &crate::harness::Node) -> Node {
+    let config = Config {
+        client_addr: node.client_addr.clone(),
+        peer_addr: node.peer_addr.clone(),
+        http_addr: node.http_addr.clone(),
+        disk_reserve_bytes: 16 << 20,
+        ..Config::new(&node.name, &node.data_dir)
+    };
+    let parts = Components { clock: Arc::new(BackThen), ..Components::system() };
+    Node::start(config, parts).await.expect("the converted directory")
+}
+
 #[test]
 fn every_message_keeps_its_state_and_the_original_is_untouched() {
     for how in ["stopped", "killed"] {
@@ -36,7 +60,8 @@ fn every_message_keeps_its_state_and_the_original_is_untouched() {
         let before = listing();
         convert(&cluster, &["n1", "n2", "n3"], &[]).ok();
         assert_eq!(listing(), before);
-        cluster.start_all();
+        let runtime = runtime();
+        let node = runtime.block_on(start_back_then(cluster.node(0)));
         let run = |line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
         let states = run("peek q -o json").lines();
         let states: Vec<_> = states
@@ -49,6 +74,7 @@ fn every_message_keeps_its_state_and_the_original_is_untouched() {
         assert_eq!(run("publish q again --id one -o json").json()["duplicates"], 1);
         assert_eq!(run("queue create q --max-attempts 1 --lease 12h -o json").json()["created"], false);
         run("cluster scrub");
+        runtime.block_on(node.shutdown());
     }
 }
 
