@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use quorate_terms::limits::FRAME_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 
@@ -30,7 +31,7 @@ pub(crate) struct Headers {
     pub(crate) redirects: Redirects,
 }
 
-impl tonic::service::Interceptor for Headers {
+impl Interceptor for Headers {
     fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
         self.redirects.add_headers(request.metadata_mut());
         self.credentials.call(request)

@@ -4,7 +4,7 @@
 //! node that does not forward, or is another member, closes the connection.
 //!
 //! ```text
-//! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the user of the client's certificate
+//! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the certificate's user
 //! ```
 
 use std::io;
