@@ -6,6 +6,7 @@ mod commands;
 mod drills;
 mod faults;
 mod mutants;
+mod torn;
 mod workers;
 mod workload;
 
@@ -22,8 +23,15 @@ fn main() -> ExitCode {
             _ => faults::run(&words, dir),
         });
     }
-    let tests =
-        [commands::tests, drills::tests, faults::tests, mutants::tests, workers::tests, workload::tests];
+    let tests = [
+        commands::tests,
+        drills::tests,
+        faults::tests,
+        mutants::tests,
+        torn::tests,
+        workers::tests,
+        workload::tests,
+    ];
     let tests = tests.into_iter().flat_map(|tests| tests()).collect();
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), tests).exit_code()
 }

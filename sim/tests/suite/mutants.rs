@@ -22,6 +22,7 @@ pub fn tests() -> Vec<Trial> {
 fn every_bug_has_a_test() {
     let mut tested: Vec<&str> = listed(include_str!("../../mutants.txt")).map(|line| line[0]).collect();
     tested.extend(DRILLS.iter().flat_map(|(_, bugs)| *bugs).chain(&DIRECTED_BUGS));
+    tested.extend(crate::torn::SCENARIOS.map(|(bug, _)| bug.name()));
     let missing: Vec<_> = Bug::ALL.iter().map(|bug| bug.name()).filter(|bug| !tested.contains(bug)).collect();
     assert!(missing.is_empty(), "add these to sim/mutants.txt, a drill or a directed scenario: {missing:?}");
 }
