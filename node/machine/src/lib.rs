@@ -57,6 +57,7 @@ pub use apply::{Applied, apply, apply_as, apply_within};
 pub use memory::MemoryStore;
 pub use names::check_name;
 pub use precheck::is_limited;
+pub use subs::filter::{check as check_filter, takes as filter_takes};
 pub use validate::admit;
 pub use versions::{ApplyError, Unreadable, Versions};
 

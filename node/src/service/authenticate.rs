@@ -11,7 +11,7 @@ use super::access::credentials::{Credentials, Secret, user_of};
 use super::access::{Principal, Proof, Unauthenticated, jwt};
 use super::error::{AdmitError, Overload, Unavailable};
 use super::{Context, Service};
-use crate::shards::Shard;
+use crate::shards::{FIRST, Shard};
 
 /// How often an open stream looks whether its user has changed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,6 +50,12 @@ impl Service {
             self.0.meters.failed_login();
         }
         Ok(decided?)
+    }
+
+    /// Whether requests may be served without credentials, as far as this node knows.
+    pub fn is_open(&self) -> bool {
+        let has_users = |shard: &Shard| read::revision_of(&shard.state().read(), 0).is_ok_and(|it| it != 0);
+        self.0.proofs.first_token.is_none() && !self.0.shards.get(FIRST).is_some_and(has_users)
     }
 
     /// Returns when the user of a context has changed, or the token by which it was admitted is over.

@@ -110,6 +110,11 @@ impl Service {
         done
     }
 
+    /// This node's estimate of the replicated time, in milliseconds since 1970.
+    pub fn now_ms(&self, context: &Context) -> u64 {
+        self.shard(context).map_or(0, |shard| shard.time.likely_ms())
+    }
+
     /// The version that is active.
     ///
     /// # Errors

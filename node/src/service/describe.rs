@@ -114,6 +114,10 @@ impl Describe for Overload {
             Self::Waiting => of("too many requests are in flight on this node"),
             Self::Watches => of("too many key watches on this node").action("watch fewer keys at once"),
             Self::MemberChanges => of("too many membership changes are pending"),
+            Self::IdempotencyKeys => {
+                of("the namespace's key-value store is too full for more idempotency keys")
+                    .action("retry when keys have expired, lower --idempotency-window, or use message ids")
+            }
             Self::Backups => of("too many backups are running on this node"),
             Self::BackupInTheWay => {
                 of("backup aborted: the node needs the disk space that the backup was holding")

@@ -35,6 +35,8 @@ pub enum Overload {
     UserRate,
     /// The user's connection limit is reached.
     UserConnections,
+    /// The namespace has too many idempotency keys.
+    IdempotencyKeys,
     /// Too many backups are running.
     Backups,
     /// A backup holds disk space that the node needs.

@@ -9,6 +9,7 @@ use quorate_machine::reply::Refusal;
 
 use super::access::{Need, Subject};
 use super::error::{Overload, QueryError, Unavailable};
+use super::idempotency::RECORD_PREFIX;
 use super::schedules::permit_key;
 use super::{Context, Service, bounded};
 
@@ -17,13 +18,14 @@ pub const WAIT_MS_MAX: u64 = 60_000;
 
 /// Refused if only the node writes this key.
 pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
-    match key.starts_with(SCHEDULE_PREFIX) {
-        true => {
-            let problem = format!("{key:?} is reserved for a schedule; use the schedule API to change it");
-            Err(Refusal::Invalid { field: "key", problem: problem.into() })
+    let problem = match key {
+        _ if key.starts_with(SCHEDULE_PREFIX) => {
+            format!("{key:?} is reserved for a schedule; use the schedule API to change it")
         }
-        false => Ok(()),
-    }
+        _ if key.starts_with(RECORD_PREFIX) => format!("{key:?} is reserved for an idempotency key"),
+        _ => return Ok(()),
+    };
+    Err(Refusal::Invalid { field: "key", problem: problem.into() })
 }
 
 impl Service {
@@ -71,7 +73,11 @@ impl Service {
             });
             let ((mut entries, more), index) = page.await?;
             after = entries.last().map_or(after, |last| last.key.clone());
-            entries.retain(&is_visible);
+            if after.starts_with(RECORD_PREFIX) {
+                // Records have hexadecimal names, so this skips all of them.
+                after = format!("{RECORD_PREFIX}z");
+            }
+            entries.retain(|entry| !entry.key.starts_with(RECORD_PREFIX) && is_visible(entry));
             if !more || !entries.is_empty() {
                 return Ok(((entries, more), index));
             }

@@ -17,25 +17,33 @@ mod context;
 pub mod describe;
 pub mod diagnose;
 pub mod error;
+pub mod idempotency;
 pub mod kv;
 mod lead;
 pub mod leader;
+pub mod leases;
 pub mod metrics;
 mod namespaces;
+pub mod parked;
 pub mod process;
 pub mod produce;
+pub mod publish;
 pub mod queues;
 mod rate_limit;
+pub mod rates;
 pub mod read;
 pub mod reason;
+pub mod receive;
 pub mod recover;
 pub mod schedules;
+pub mod search;
 pub mod send_budget;
 mod sequence;
 pub mod settle;
 mod shares;
 mod space;
 mod subscriptions;
+mod summaries;
 pub mod traces;
 pub mod transactions;
 mod upkeep;
@@ -95,6 +103,9 @@ struct Shared {
     tracer: Arc<Tracer>,
     gathered: Gathered,
     schedules: schedules::Shared,
+    rates: rates::Shared,
+    lanes: publish::Lanes,
+    idempotency: idempotency::Sessions,
     /// A permit for each backup that may be made besides those under way.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
@@ -146,6 +157,9 @@ impl Service {
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
             schedules: schedules::Shared::default(),
+            rates: rates::Shared::default(),
+            lanes: publish::Lanes::default(),
+            idempotency: idempotency::Sessions::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams,
         };
@@ -160,6 +174,11 @@ impl Service {
     /// What is counted of the node's work.
     pub fn meters(&self) -> Arc<Meters> {
         self.0.meters.clone()
+    }
+
+    /// Sixteen unguessable bytes.
+    pub fn random_id(&self) -> [u8; 16] {
+        self.0.proofs.random.id()
     }
 
     /// What is ready for clients.

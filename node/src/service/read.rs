@@ -45,6 +45,23 @@ struct Reader {
 }
 
 impl Service {
+    /// One page of at most `count` messages.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn read_page(
+        &self,
+        context: &Context,
+        queue: &str,
+        start: &Start,
+        count: u64,
+    ) -> Result<Page, QueryError> {
+        let need = Need::To(Permission::Peek, Subject::Queue(queue));
+        let look = self
+            .query(context, [need], |state| read::messages(state, context.namespace(), queue, start, count));
+        Ok(look.await?.0)
+    }
+
     /// Reads messages. Ends when all are read, or the leadership is lost, or the node stops.
     ///
     /// # Errors
@@ -52,12 +69,8 @@ impl Service {
     pub async fn read(&self, context: &Context, wanted: Wanted) -> Result<Parts, QueryError> {
         let Wanted { queue, start, count, follow } = wanted;
         let left = if count == 0 { u64::MAX } else { count };
-        let wanted_from = queue.clone();
-        let need = Need::To(Permission::Peek, Subject::Queue(&wanted_from));
         // The first part is read as every read is: what was acknowledged before the call is in it.
-        let look = self
-            .query(context, [need], |state| read::messages(state, context.namespace(), &queue, &start, left));
-        let (first, _) = look.await?;
+        let first = self.read_page(context, &queue, &start, left).await?;
         let (parts, ready) = Ready::new(PARTS_WAITING_MAX);
         let (shard, namespace) = (self.shard(context)?.clone(), context.namespace().into());
         let send_budget = self.send_budget().clone();

@@ -69,6 +69,8 @@ reasons! {
     UnknownSubscription = "UNKNOWN_SUBSCRIPTION", false, "create the subscription first";
     /// No such message.
     UnknownMessage = "UNKNOWN_MESSAGE", false, "list the queue's messages with `quorate peek`";
+    /// No such key in the key-value store. gRPC reports an absent key without an error.
+    UnknownKey = "UNKNOWN_KEY", false, "list the keys with `quorate kv list`";
     /// No such producer session.
     UnknownProducer = "UNKNOWN_PRODUCER", false, "open a new session; messages without a receipt may or may not have been stored";
     /// No such consumer session.

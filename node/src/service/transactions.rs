@@ -1,7 +1,7 @@
 //! Transactions: check preconditions, then settle, publish and write keys atomically.
 
 use bytes::Bytes;
-use quorate_machine::command::{Cancel, PublishTo, Put, Require, SettleLease, TakeParked, Transact};
+use quorate_machine::command::{Cancel, Publish, PublishTo, Put, Require, SettleLease, TakeParked, Transact};
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::reply::{Refusal, Transacted};
 use quorate_simpoint::buggify;
@@ -97,6 +97,33 @@ impl Transaction {
             publish: self.publish.len(),
             messages: self.publish.iter().map(|(_, messages)| messages.len()).sum(),
             put: self.put.len(),
+        }
+    }
+
+    pub(super) fn check_not_empty(&self) -> Result<(), Refusal> {
+        match self.counts().sum() {
+            0 => Err(Refusal::Invalid { field: "transaction", problem: "must not be empty".into() }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The parts of its command that permissions depend on. Messages matter only if they are routed.
+    pub(super) fn outline(&self, namespace: &str) -> Transact {
+        let lease =
+            |(queue, ..): &(String, _, _)| SettleLease { queue: queue.clone(), ..SettleLease::default() };
+        let batch = |(queue, messages): &(String, Vec<Bytes>)| {
+            let (lengths, messages) = Publish::pack(if queue.is_empty() { messages } else { &[] });
+            PublishTo { queue: queue.clone(), lengths, messages, attributes: 0 }
+        };
+        Transact {
+            namespace: namespace.into(),
+            require: self.require.clone(),
+            settle: self.settle.iter().map(lease).collect(),
+            cancel: self.cancel.clone(),
+            take_parked: self.take_parked.clone(),
+            publish: self.publish.iter().map(batch).collect(),
+            put: self.put.clone(),
+            ..Transact::default()
         }
     }
 

@@ -8,7 +8,7 @@ use quorate_machine::read::{self, UserInfo};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::OWNERS;
 
-use super::access::credentials::Secret;
+use super::access::credentials::{Secret, TOKEN_PREFIX};
 use super::access::{Need, Principal, Proof, Subject};
 use super::error::{CommandError, Overload, QueryError};
 use super::{Context, Service, bounded, or_default};
@@ -129,6 +129,12 @@ impl Service {
         self.change_user(context, user, changed).await
     }
 
+    /// A new token for a user, in the format that clients make. It is valid once its hash is stored.
+    pub fn draw_token(&self, user: &str) -> Secret {
+        let secret = quorate_raft::hex(&[self.random_id(), self.random_id()].concat());
+        Secret::new(format!("{TOKEN_PREFIX}{secret}_{user}"))
+    }
+
     /// Revokes a token of a user.
     ///
     /// # Errors
@@ -141,6 +147,20 @@ impl Service {
             if user.tokens.len() < before { Ok(()) } else { Err(Refusal::UnknownToken(name.to_owned())) }
         };
         self.change_user(context, user, changed).await
+    }
+
+    /// Revokes the token that the caller presented, which needs no permission.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn revoke_own_token(&self, context: &Context) -> Result<(), CommandError> {
+        let Principal::User(me) = context.principal() else { return Ok(()) };
+        let Proof::Token(name) = &me.by else { return Ok(()) };
+        let changed = |user: &mut User| {
+            user.tokens.retain(|token| token.name != *name);
+            Ok(())
+        };
+        self.change_user(&context.vouched(true), &me.name, changed).await
     }
 
     /// The user who asks, as it is now; `None` if there are no users.
@@ -173,6 +193,14 @@ impl Service {
         };
         let need = if permission == Permission::Admin { Need::Admin } else { Need::To(permission, subject) };
         Ok(somebody.permit(&or_default(context.namespace().into()), need).is_ok())
+    }
+
+    /// One user, for administrators.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn show_user(&self, context: &Context, name: &str) -> Result<UserInfo, QueryError> {
+        self.user(context, Need::Admin, name).await
     }
 
     async fn user(&self, context: &Context, need: Need<'_>, name: &str) -> Result<UserInfo, QueryError> {

@@ -55,6 +55,12 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
     Ok(found)
 }
 
+/// One consumer session, unless it has ended. Fails like the store.
+pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>, StoreError> {
+    let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else { return Ok(None) };
+    Ok(rows::place(store, &row)?.map(|sub| info(consumer, sub, row)))
+}
+
 /// The consumers of a subscription, in the order in which they were first attached: in order `total` the
 /// first gets all messages. Refused if there is no such subscription.
 pub fn consumers_of(

@@ -1,7 +1,9 @@
 //! Lists a consumer's leases, for the stream that resumes its session.
 
+use super::error::ReadError;
 use super::rows::{place, sub_row};
 use crate::effect::Lease;
+use crate::lookup;
 use crate::store::{Read, StoreError};
 use crate::subs::runs;
 use crate::tables::key;
@@ -39,4 +41,17 @@ pub fn held(store: &impl Read, consumer: u64) -> Result<Held, StoreError> {
     let mut leases: Vec<Lease> = leases.collect();
     leases.sort_by_key(|lease| lease.first_token);
     Ok(Held { is_session: true, leases, next_token: sub_row(store, sub)?.next_token })
+}
+
+/// The consumer that holds a message under this token. Refused if there is no such subscription.
+pub fn holder(
+    store: &impl Read,
+    namespace: &str,
+    (queue, sub): (&str, &str),
+    (position, token): (u64, u64),
+) -> Result<Option<u64>, ReadError> {
+    let sub = lookup::sub(store, lookup::queue(store, namespace, queue)?, sub)?;
+    let lease = runs::at(store, sub, position)?.and_then(|run| run.lease(sub));
+    let current = lease.filter(|(_, lease)| lease.first_token + (position - lease.first_position) == token);
+    Ok(current.map(|(consumer, _)| consumer))
 }

@@ -77,6 +77,18 @@ pub fn peek(
     count: u32,
     state: Option<State>,
 ) -> Result<(Vec<Peeked>, u64), ReadError> {
+    let is_wanted = |found| state.map_or(found != State::Done, |state| state == found);
+    peek_where(store, namespace, (queue, sub), (from, count), is_wanted)
+}
+
+/// Like [`peek`], for any set of states.
+pub fn peek_where(
+    store: &impl Read,
+    namespace: &str,
+    (queue, sub): (&str, &str),
+    (from, count): (u64, u32),
+    is_wanted: impl Fn(State) -> bool,
+) -> Result<(Vec<Peeked>, u64), ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
     let count = if count == 0 { COUNT_DEFAULT } else { count.min(PAGE_MAX) } as usize;
     let tail = sub.seen_end(queue.next_position);
@@ -88,7 +100,7 @@ pub fn peek(
         }
         let stretch = stretch(store, id, &sub, at, tail)?;
         page.rows += 1;
-        if state.map_or(stretch.state != State::Done, |state| state == stretch.state)
+        if is_wanted(stretch.state)
             && let Some(stopped_at) = page.add(store, &stretch)?
         {
             return Ok((page.found, stopped_at));

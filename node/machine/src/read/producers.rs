@@ -4,6 +4,7 @@ use super::error::ReadError;
 use super::rows;
 use crate::limits::{PAGE_MAX, PRODUCER_NAME_BYTES_MAX};
 use crate::lookup;
+use crate::reply::Transacted;
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Producer};
 use crate::tables::{Key, key};
@@ -54,4 +55,9 @@ pub fn producers(
         from = Key::read(&row)?.next();
     }
     Ok((found, false))
+}
+
+/// The result of a session's transaction, while the session keeps it. Fails like the store.
+pub fn receipt(store: &impl Read, producer: u64, seq: u64) -> Result<Option<Transacted>, StoreError> {
+    row::get(store, &key::receipt(producer, seq))
 }

@@ -60,6 +60,16 @@ pub fn queues(
     after: &str,
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
+    page(store, namespace, (after, limit), |id, name| info(store, id, name))
+}
+
+/// A page of a namespace's queues, each as `read` describes it.
+pub(super) fn page<T>(
+    store: &impl Read,
+    namespace: &str,
+    (after, limit): (&str, u32),
+    read: impl Fn(QueueId, &str) -> Result<T, StoreError>,
+) -> Result<(Vec<T>, bool), ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::queue_names(namespace);
@@ -73,7 +83,7 @@ pub fn queues(
         let unreadable = || StoreError("cannot decode a queue name".into());
         let name = std::str::from_utf8(key.get(all.len()..).ok_or_else(unreadable)?);
         let queue = value[..].try_into().map(u64::from_be_bytes).map_err(|_| unreadable())?;
-        found.push(info(store, QueueId { namespace, queue }, name.map_err(|_| unreadable())?)?);
+        found.push(read(QueueId { namespace, queue }, name.map_err(|_| unreadable())?)?);
         from = Key::read(&key)?.next();
     }
     Ok((found, false))

@@ -9,7 +9,7 @@ use crate::message::Message;
 use crate::reply::{Problem, Refusal};
 
 /// Whether a filter means something. One without any condition is none.
-pub(crate) fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal> {
+pub fn check(filter: Option<&Filter>) -> Result<Option<&Filter>, Refusal> {
     let Some(filter) = filter else { return Ok(None) };
     Refusal::unless_at_most("filter", filter.headers.len(), FILTER_HEADERS_MAX, "headers")?;
     Refusal::unless_at_most("filter", filter.encoded_len(), FILTER_BYTES_MAX, "bytes encoded")?;
@@ -25,7 +25,7 @@ fn invalid<T>(problem: impl Into<Problem>) -> Result<T, Refusal> {
 }
 
 /// Whether a message is taken.
-pub(crate) fn takes(filter: &Filter, message: &Message) -> bool {
+pub fn takes(filter: &Filter, message: &Message) -> bool {
     let has = |wanted: &crate::message::Header| message.headers.contains(wanted);
     (filter.subject.is_empty() || pattern::matches(&filter.subject, &message.subject))
         && filter.headers.iter().all(has)

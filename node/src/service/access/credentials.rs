@@ -7,7 +7,7 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 /// What every token begins with, so that it is known for what it is where it should not be.
-pub(super) const TOKEN_PREFIX: &str = "qrt_";
+pub(in crate::service) const TOKEN_PREFIX: &str = "qrt_";
 
 /// Something that is not to be seen: it is in no `Debug`, and wiped from memory when it is dropped.
 #[derive(Clone, PartialEq, Eq)]

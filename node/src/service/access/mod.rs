@@ -20,6 +20,7 @@ use quorate_machine::command::{Actor, Caller, Grant};
 use quorate_machine::read;
 use quorate_machine::store::{Read, StoreError};
 
+use crate::random::Random;
 use jwt::Jwt;
 use passwords::Passwords;
 
@@ -69,6 +70,8 @@ pub struct Proofs {
     pub first_token: Option<[u8; 32]>,
     /// Looks at tokens that another service signs.
     pub jwt: Option<Jwt>,
+    /// The source of secrets and session names.
+    pub random: Arc<dyn Random>,
 }
 
 /// Why a request was not admitted: it does not say who asks, or not in a way that holds.

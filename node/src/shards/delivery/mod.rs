@@ -5,6 +5,7 @@
 //! durable: a consumer that resumes its session gets its leases back from the replicated state.
 
 mod hub;
+pub mod one_shot;
 mod sessions;
 mod ticker;
 mod watches;

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_machine::command::{Away, Credit, Detach, Op};
+use quorate_machine::read::{self, ConsumerInfo};
 use quorate_raft::{Leadership, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::hub::{Absent, Hub};
+use super::one_shot::{is_one_shot, is_working};
 use crate::shards::proposal::Proposer;
 
 /// How often the timers are looked at.
@@ -41,14 +43,20 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         // elsewhere.
         while leads_in(&leadership, term) {
             // Whoever attaches a session again says anew how much it takes. If this fails, it ends later.
-            let muted = hub.mute(Instant::now(), MUTE_AFTER).into_iter().map(|one| {
+            let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
+            let muted = absent.filter(|one| one_shot(&replica, one.consumer).is_none()).map(|one| {
                 let away = if one.was_here { Away::Lost } else { Away::Unheard }.into();
                 let Absent { consumer, generation, .. } = one;
                 proposer.propose(Op::Credit(Credit { consumer, generation, credit: 0, away }))
             });
             drop(join_all(muted).await);
             for Absent { consumer, generation, was_here } in hub.overdue(Instant::now()) {
-                let end = || Op::Detach(Detach { consumer, generation, died: was_here });
+                let died = match one_shot(&replica, consumer) {
+                    Some(session) if is_working(&session) => continue,
+                    Some(_) => false,
+                    None => was_here,
+                };
+                let end = || Op::Detach(Detach { consumer, generation, died });
                 if buggify("node/sessions/end_twice") {
                     let _ = proposer.propose(end()).await;
                 }
@@ -68,6 +76,10 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     }
 }
 
+fn one_shot(replica: &Replica, consumer: u64) -> Option<ConsumerInfo> {
+    read::consumer(&replica.state().read(), consumer).ok().flatten().filter(is_one_shot)
+}
+
 fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
     let now = leadership.borrow();
     now.mine && now.term == term
@@ -75,7 +87,7 @@ fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
 
 /// Starts the timers of sessions that have no stream here.
 fn adopt(hub: &Hub, replica: &Replica) {
-    let stored = match quorate_machine::read::consumers(&replica.state().read()) {
+    let stored = match read::consumers(&replica.state().read()) {
         Ok(stored) => stored,
         Err(e) => return tracing::error!("failed to read consumer sessions: {e}"),
     };

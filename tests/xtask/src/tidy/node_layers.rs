@@ -5,7 +5,7 @@ use super::sources::{Source, assert_none, sources, uses};
 /// The layers of the node, from the top down: who may know whom.
 const LAYERS: [(&str, &[&str]); 4] = [
     ("edge", &["edge", "service"]),
-    ("service", &["service", "shards", "cluster"]),
+    ("service", &["service", "shards", "cluster", "random"]),
     ("cluster", &["cluster", "shards", "config"]),
     ("shards", &["shards", "clock"]),
 ];

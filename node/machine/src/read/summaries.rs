@@ -1,0 +1,49 @@
+//! Lists queues with the statistics of all their subscriptions, and without their settings.
+
+use super::error::ReadError;
+use super::queues::page;
+use super::rows::{queue_row, sub_row};
+use super::stat::{self, Stat};
+use crate::command::Order;
+use crate::lookup;
+use crate::store::{Read, StoreError};
+
+/// A queue's subscriptions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueSummary {
+    /// The queue's name.
+    pub name: String,
+    /// Sorted by name.
+    pub subs: Vec<SubSummary>,
+}
+
+/// A subscription's statistics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubSummary {
+    /// Its name.
+    pub name: String,
+    /// Its delivery order.
+    pub order: Order,
+    /// Whether it is paused.
+    pub paused: bool,
+    /// Its counts.
+    pub stat: Stat,
+}
+
+/// Pages like [`super::queues()`].
+pub fn summaries(
+    store: &impl Read,
+    namespace: &str,
+    after: &str,
+    limit: u32,
+) -> Result<(Vec<QueueSummary>, bool), ReadError> {
+    page(store, namespace, (after, limit), |id, name| {
+        let queue = queue_row(store, id)?;
+        let subs = lookup::subs(store, id)?.into_iter().map(|(name, sub)| {
+            let row = sub_row(store, sub)?;
+            let stat = stat::count(store, sub, &queue, &row)?;
+            Ok(SubSummary { name, order: row.settings.order(), paused: row.paused, stat })
+        });
+        Ok(QueueSummary { name: name.into(), subs: subs.collect::<Result<_, StoreError>>()? })
+    })
+}

@@ -1,0 +1,194 @@
+//! Transactions without a client session, which an idempotency key makes safe to repeat.
+//!
+//! The leader runs a keyed transaction under a producer session of its own, so the state machine stores its
+//! receipt. The transaction also creates a record in the key-value store that points to the receipt. A repeat
+//! fails because the record exists, and is answered from the receipt. See `docs/adr/016-http-api.md`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Condition, OpenProducer, Put, Require, RequireVersion};
+use quorate_machine::limits::{KV_KEYS_MAX, TRANSACTION_PARTS_MAX, TRANSACTIONS_UNACKED_MAX};
+use quorate_machine::read;
+use quorate_machine::reply::{ProducerOpened, Refusal, Transacted};
+use quorate_raft::hex;
+use quorate_storage::state::StateReader;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Mutex;
+
+use super::access::Need;
+use super::error::{CommandError, Overload};
+use super::kv::check_key;
+use super::settle::at_most;
+use super::transactions::Transaction;
+use super::{Context, Service};
+
+/// Starts with a Unicode noncharacter, which applications do not use and which sorts after all their keys.
+pub(super) const RECORD_PREFIX: &str = "\u{10FFFF}once/";
+/// The maximum length of an idempotency key.
+pub const KEY_BYTES_MAX: usize = 255;
+/// Records stop here, to leave room for the application's own keys.
+const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
+
+/// Identifies a request across retries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Idempotency {
+    /// Chosen by the client. Each user and namespace has its own keys.
+    pub key: String,
+    /// A hash of the request, which a repeat has to match.
+    pub fingerprint: [u8; 32],
+    /// How long the key is remembered.
+    pub window_ms: u64,
+}
+
+/// The value of a record. The tags are frozen.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Record {
+    #[prost(bytes = "bytes", tag = "1")]
+    fingerprint: Bytes,
+    #[prost(uint64, tag = "2")]
+    producer: u64,
+    #[prost(uint64, tag = "3")]
+    seq: u64,
+}
+
+/// This node's current producer session in each namespace, with the last sequence number used.
+#[derive(Default)]
+pub(super) struct Sessions(Mutex<BTreeMap<String, (ProducerOpened, u64)>>);
+
+impl Service {
+    /// Carries out a transaction. With a key, a repeat returns the first result, marked as a duplicate.
+    ///
+    /// # Errors
+    /// Nothing happened and the key is unused, unless the error is [`CommandError::Unknown`].
+    pub async fn transact_once(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+        once: Option<&Idempotency>,
+    ) -> Result<Transacted, CommandError> {
+        let holders = self.holders(context, &transaction.settle);
+        let done = match once {
+            None => self.transact(context, transaction).await?,
+            Some(once) => Box::pin(self.commit_keyed(context, transaction, once)).await?,
+        };
+        self.end_finished(context, holders).await;
+        Ok(done)
+    }
+
+    async fn commit_keyed(
+        &self,
+        context: &Context,
+        transaction: Transaction,
+        once: &Idempotency,
+    ) -> Result<Transacted, CommandError> {
+        check(context, &transaction, once)?;
+        let user = context.principal().caller().unwrap_or_default().user;
+        let hash = Sha256::new().chain_update(user.to_be_bytes()).chain_update(&once.key).finalize();
+        let key = format!("{RECORD_PREFIX}{}", hex(&hash[..16]));
+        let mut result = self.commit_with_record(context, transaction.clone(), once, &key).await;
+        if let Err(CommandError::Refused(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })) = result
+        {
+            // The session expired while it was idle, or a client took it over.
+            self.0.idempotency.0.lock().await.remove(context.namespace());
+            result = self.commit_with_record(context, transaction, once, &key).await;
+        }
+        let mut done = match result {
+            // The first attempt may be the very reason for a refusal: it settled the lease, or filled the
+            // queue.
+            Err(
+                error @ (CommandError::Refused(_) | CommandError::NoSpace(_) | CommandError::Overload(_)),
+            ) => self.first_result(context, once, key).await?.ok_or(error)?,
+            other => other?,
+        };
+        done.versions.pop();
+        Ok(done)
+    }
+
+    async fn commit_with_record(
+        &self,
+        context: &Context,
+        mut transaction: Transaction,
+        once: &Idempotency,
+        key: &str,
+    ) -> Result<Transacted, CommandError> {
+        let usage = read::namespace(&self.shard(context)?.state().read(), context.namespace());
+        if usage.is_ok_and(|usage| usage.keys >= NAMESPACE_KEYS_MAX) {
+            return Err(Overload::IdempotencyKeys.into());
+        }
+        let (ProducerOpened { producer, epoch, .. }, seq) = self.next_number(context, once.window_ms).await?;
+        (transaction.producer, transaction.epoch, transaction.seq) = (producer, epoch, seq);
+        let record = Record { fingerprint: Bytes::copy_from_slice(&once.fingerprint[..16]), producer, seq };
+        let is_absent = Condition::Version(RequireVersion { key: key.into(), version: 0 });
+        transaction.require.push(Require { condition: Some(is_absent) });
+        let value = record.encode_to_vec().into();
+        transaction.put.push(Put { key: key.into(), value, delete: false, ttl_ms: once.window_ms });
+        self.commit(&context.vouched(false), transaction).await
+    }
+
+    /// Receipts are never acknowledged, so a full session is left to expire and a new one is opened.
+    async fn next_number(
+        &self,
+        context: &Context,
+        ttl_ms: u64,
+    ) -> Result<(ProducerOpened, u64), CommandError> {
+        let mut sessions = self.0.idempotency.0.lock().await;
+        if let Some((opened, seq)) = sessions.get_mut(context.namespace())
+            && *seq < TRANSACTIONS_UNACKED_MAX
+        {
+            *seq += 1;
+            return Ok((*opened, *seq));
+        }
+        let id = self.random_id();
+        let open = OpenProducer {
+            session: format!("idempotency-{}", hex(&id)),
+            // A receipt has to outlive its record.
+            ttl_ms: ttl_ms.saturating_mul(2),
+            holder: Bytes::copy_from_slice(&id),
+            ..OpenProducer::default()
+        };
+        let opened = self.open_producer(&context.vouched(false), open).await?;
+        sessions.insert(context.namespace().into(), (opened, 1));
+        Ok((opened, 1))
+    }
+
+    async fn first_result(
+        &self,
+        context: &Context,
+        once: &Idempotency,
+        key: String,
+    ) -> Result<Option<Transacted>, CommandError> {
+        let look = |state: &StateReader<'_>| {
+            let entry = read::kv(state, context.namespace(), &[key])?.pop();
+            let Some(record) = entry.and_then(|entry| Record::decode(entry.value).ok()) else {
+                return Ok(None);
+            };
+            Ok(Some((read::receipt(state, record.producer, record.seq)?, record.fingerprint)))
+        };
+        match self.query(context, [Need::Nothing], look).await?.0 {
+            None => Ok(None),
+            Some((_, fingerprint)) if fingerprint != once.fingerprint[..16] => {
+                Err(invalid("was already used for a different request"))
+            }
+            Some((None, _)) => Err(invalid("was already used, and the result is no longer stored")),
+            Some((Some(receipt), _)) => Ok(Some(Transacted { duplicate: true, ..receipt })),
+        }
+    }
+}
+
+/// The command is vouched for because of its record, so the caller's own parts are authorized here.
+fn check(context: &Context, transaction: &Transaction, once: &Idempotency) -> Result<(), CommandError> {
+    if !(1..=KEY_BYTES_MAX).contains(&once.key.len()) {
+        return Err(invalid(&format!("must be 1 to {KEY_BYTES_MAX} bytes")));
+    }
+    transaction.check_not_empty()?;
+    at_most("require", transaction.require.len(), TRANSACTION_PARTS_MAX - 1)?;
+    at_most("put", transaction.put.len(), TRANSACTION_PARTS_MAX - 1)?;
+    transaction.put.iter().try_for_each(|put| check_key(&put.key))?;
+    Ok(context.permit_command(&transaction.outline(context.namespace()).into())?)
+}
+
+fn invalid(problem: &str) -> CommandError {
+    Refusal::Invalid { field: "Idempotency-Key", problem: problem.into() }.into()
+}

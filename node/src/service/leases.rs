@@ -1,0 +1,119 @@
+//! Settles leases by position and token, for callers that have no consumer stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_machine::command::{Detach, Permission, Settle};
+use quorate_machine::limits::SETTLE_RANGES_MAX;
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::{LeftHow, Refusal, Settled};
+use quorate_storage::state::StateReader;
+use tokio::time::Instant;
+
+use super::access::{Need, Subject};
+use super::error::CommandError;
+use super::settle::{Range, at_most, settle};
+use super::{Context, Service, reply};
+use crate::shards::delivery::one_shot;
+
+/// The result for one lease. A message that was to be retried or released may have been parked instead, for
+/// example.
+pub type LeaseResult = Result<Option<LeftHow>, Refusal>;
+
+impl Service {
+    /// Settles leases of one subscription, each on its own. Every range names one message.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. Some leases may have been settled if the outcome is unknown.
+    pub async fn settle_leases(
+        &self,
+        context: &Context,
+        source: (&str, &str),
+        leases: Vec<Range>,
+    ) -> Result<Vec<LeaseResult>, CommandError> {
+        let need = Need::To(Permission::Consume, Subject::Queue(source.0));
+        context.permit(need)?;
+        check(&leases)?;
+        let (shard, since) = (self.shard(context)?, Instant::now());
+        let look = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
+            let holder = |one: &Range| {
+                read::holder(state, context.namespace(), source, (one.first_position, one.first_token))
+            };
+            leases.iter().map(holder).collect()
+        };
+        // The command validates a lease that is found. Only "not found" needs a linearizable read.
+        let found = look(&shard.state().read()).ok().filter(|all| all.iter().all(Option::is_some));
+        let holders = match found {
+            Some(holders) => holders,
+            None => self.query(context, [need], look).await?.0,
+        };
+        let traced = self.0.tracer.settling(context, source, &leases);
+        let mut by_holder: BTreeMap<u64, Vec<Range>> = BTreeMap::new();
+        for (holder, lease) in holders.iter().zip(&leases) {
+            holder.inspect(|holder| by_holder.entry(*holder).or_default().push(lease.clone()));
+        }
+        let mut pending = Vec::new();
+        for (consumer, ranges) in by_holder {
+            let reasons = self.reasons(shard, ranges.iter());
+            pending.push((consumer, self.submit(context, settle(consumer, ranges, reasons)).await?));
+        }
+        let mut answers = BTreeMap::new();
+        for (consumer, pending) in pending {
+            match reply::<Settle>(shard, pending.answer().await) {
+                Err(CommandError::Refused(Refusal::UnknownConsumer)) => {}
+                settled => drop(answers.insert(consumer, settled?)),
+            }
+        }
+        self.0.tracer.settled(context, traced, since);
+        self.end_finished(context, answers.keys().copied()).await;
+        let result = |(holder, lease): (&Option<u64>, &Range)| {
+            let settled = holder.and_then(|holder| answers.get(&holder)).ok_or(Refusal::StaleLease)?;
+            result_at(settled, lease.first_position)
+        };
+        Ok(holders.iter().zip(&leases).map(result).collect())
+    }
+
+    /// The consumers that hold a transaction's leases, as far as this node knows.
+    pub(super) fn holders(&self, context: &Context, leases: &[(String, String, Range)]) -> BTreeSet<u64> {
+        let holder = |(queue, sub, one): &(String, String, Range)| {
+            let state = self.shard(context).ok()?.state().read();
+            read::holder(&state, context.namespace(), (queue, sub), (one.first_position, one.first_token))
+                .ok()?
+        };
+        leases.iter().filter_map(holder).collect()
+    }
+
+    /// Ends one-shot sessions that hold nothing any more. The session timer would end them a second later,
+    /// but in order `total` the next receiver waits for that.
+    pub(super) async fn end_finished(&self, context: &Context, consumers: impl IntoIterator<Item = u64>) {
+        let Ok(shard) = self.shard(context) else { return };
+        for consumer in consumers {
+            let session = read::consumer(&shard.state().read(), consumer).ok().flatten();
+            if let Some(session) = session.filter(one_shot::is_finished) {
+                let detach = Detach { consumer, generation: session.generation, died: false };
+                // The caller's next command comes after it in the log, so nobody needs the reply.
+                drop(self.submit(context, detach).await);
+            }
+        }
+    }
+}
+
+/// Results are matched to leases by position.
+fn check(leases: &[Range]) -> Result<(), Refusal> {
+    at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
+    let mut seen = BTreeSet::new();
+    match leases.iter().find(|one| !seen.insert((one.first_position, one.first_token))) {
+        Some(twice) => {
+            let problem = format!("the lease of message {} is listed twice", twice.first_position);
+            Err(Refusal::Invalid { field: "lease", problem: problem.into() })
+        }
+        None => Ok(()),
+    }
+}
+
+fn result_at(settled: &Settled, position: u64) -> LeaseResult {
+    let covers = |first: u64, count: u32| (first..first.saturating_add(count.into())).contains(&position);
+    match settled.refused.iter().find(|part| covers(part.first_position, part.count)) {
+        Some(refused) => Err(refused.refusal.clone()),
+        None => Ok(settled.left.iter().find(|part| covers(part.first_position, part.count)).map(|it| it.how)),
+    }
+}

@@ -1,0 +1,254 @@
+//! Turns samples of counters into rates, and keeps a bounded history of them.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use quorate_machine::read::Stat;
+
+/// A step of the history has only this many subscriptions: the busiest, then the longest.
+const SUBSCRIPTIONS_PER_STEP: usize = 200;
+/// Current rates are a moving average with this time constant.
+const SMOOTHING_MS: f64 = 4000.0;
+
+/// How far a history reaches back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Span {
+    /// Ten minutes, with a point for each sample.
+    Minutes,
+    /// Six hours, with a point for each minute.
+    Hours,
+}
+
+impl Span {
+    /// The least length of a step, and the length of the history.
+    fn lengths_ms(self) -> (u64, u64) {
+        match self {
+            Self::Minutes => (1000, 10 * 60_000),
+            Self::Hours => (60_000, 6 * 60 * 60_000),
+        }
+    }
+}
+
+/// Messages per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Rates {
+    /// Published to the queue.
+    pub published: f64,
+    /// Acknowledged.
+    pub acknowledged: f64,
+    /// Failed attempts.
+    pub failed: f64,
+}
+
+/// A point of a history.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Point {
+    /// When the step ended, by replicated time.
+    pub time_ms: u64,
+    /// The means over the step.
+    pub rates: Rates,
+    /// Messages that were not done at its end.
+    pub length: u64,
+    /// Those of them that were parked.
+    pub parked: u64,
+    /// Some subscriptions are missing from this step, so the values may be too low.
+    pub is_partial: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Name {
+    pub(super) namespace: String,
+    pub(super) queue: String,
+    pub(super) subscription: String,
+}
+
+type Key<'a> = (&'a str, &'a str, &'a str);
+
+impl Name {
+    fn key(&self) -> Key<'_> {
+        (&self.namespace, &self.queue, &self.subscription)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Counters {
+    /// Published, acknowledged and failed.
+    totals: [u64; 3],
+    length: u64,
+    parked: u64,
+}
+
+impl Counters {
+    pub(super) fn of(stat: &Stat) -> Self {
+        let totals = [stat.published, stat.counts.acknowledged, stat.counts.failed];
+        Self { totals, length: stat.length, parked: stat.parked }
+    }
+
+    /// The totals replaced by their growth. A subscription that was created again starts at 0.
+    fn since(self, before: Self) -> Self {
+        Self { totals: std::array::from_fn(|at| self.totals[at].saturating_sub(before.totals[at])), ..self }
+    }
+
+    fn per_second(&self, millis: u64) -> [f64; 3] {
+        self.totals.map(|count| count as f64 * 1000.0 / millis as f64)
+    }
+}
+
+/// All subscriptions at one time, sorted by name, with their smoothed rates.
+#[derive(Default)]
+pub(super) struct Sample {
+    time_ms: u64,
+    all: Vec<(Arc<Name>, Counters, [f64; 3])>,
+}
+
+impl Sample {
+    fn find(&self, key: Key<'_>) -> Option<&(Arc<Name>, Counters, [f64; 3])> {
+        self.all.binary_search_by(|(name, ..)| name.key().cmp(&key)).ok().map(|at| &self.all[at])
+    }
+
+    pub(super) fn rates(&self, key: Key<'_>) -> Rates {
+        let [published, acknowledged, failed] = self.find(key).map_or([0.0; 3], |(_, _, rates)| *rates);
+        Rates { published, acknowledged, failed }
+    }
+
+    fn followed_by(&self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) -> Self {
+        let millis = time_ms - self.time_ms;
+        let weight = millis as f64 / (millis as f64 + SMOOTHING_MS);
+        let next = |(name, now): &(Arc<Name>, Counters)| match self.find(name.key()) {
+            // The earlier name is shared with the history.
+            Some((name, before, old)) => {
+                let new = now.since(*before).per_second(millis);
+                (name.clone(), *now, std::array::from_fn(|at| old[at] + weight * (new[at] - old[at])))
+            }
+            None => (name.clone(), *now, [0.0; 3]),
+        };
+        Self { time_ms, all: counters.iter().map(next).collect() }
+    }
+}
+
+/// What happened between two samples.
+pub(super) struct Step {
+    time_ms: u64,
+    millis: u64,
+    /// Sorted by name.
+    changes: Vec<(Arc<Name>, Counters)>,
+    is_partial: bool,
+}
+
+impl Step {
+    fn between(before: &Sample, now: &Sample) -> Self {
+        let change = |(name, counters, _): &(Arc<Name>, Counters, _)| {
+            // A new subscription has seen nothing of what its queue got earlier.
+            let earlier = before.find(name.key()).map_or(*counters, |(_, earlier, _)| *earlier);
+            Some((name.clone(), counters.since(earlier))).filter(|(_, change)| *change != Counters::default())
+        };
+        let mut changes: Vec<_> = now.all.iter().filter_map(change).collect();
+        let is_partial = changes.len() > SUBSCRIPTIONS_PER_STEP;
+        if is_partial {
+            changes.sort_by_key(|(_, change)| Reverse((change.totals.iter().sum::<u64>(), change.length)));
+            changes.truncate(SUBSCRIPTIONS_PER_STEP);
+            changes.sort_by(|(one, _), (other, _)| one.key().cmp(&other.key()));
+        }
+        changes.shrink_to_fit();
+        Self { time_ms: now.time_ms, millis: now.time_ms - before.time_ms, changes, is_partial }
+    }
+
+    /// The sum over some subscriptions. A queue's publishes count once.
+    pub(super) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
+        let mut sum = Point { time_ms: self.time_ms, is_partial: self.is_partial, ..Point::default() };
+        let mut last_queue = None;
+        for (name, change) in self.changes.iter().filter(|(name, _)| is_wanted(name)) {
+            let [published, acknowledged, failed] = change.per_second(self.millis);
+            if last_queue.replace(&name.queue) != Some(&name.queue) {
+                sum.rates.published += published;
+            }
+            sum.rates.acknowledged += acknowledged;
+            sum.rates.failed += failed;
+            sum.length += change.length;
+            sum.parked += change.parked;
+        }
+        sum
+    }
+}
+
+#[derive(Default)]
+struct Ring {
+    /// Where the next step begins.
+    start: Option<Arc<Sample>>,
+    steps: VecDeque<Arc<Step>>,
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    latest: Arc<Sample>,
+    /// One for each [`Span`].
+    rings: [Ring; 2],
+}
+
+impl History {
+    pub(super) fn latest(&self) -> Arc<Sample> {
+        self.latest.clone()
+    }
+
+    pub(super) fn steps(&self, span: Span) -> Vec<Arc<Step>> {
+        self.rings[span as usize].steps.iter().cloned().collect()
+    }
+
+    /// `counters` are sorted by name.
+    pub(super) fn add(&mut self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) {
+        if time_ms <= self.latest.time_ms {
+            return;
+        }
+        self.latest = Arc::new(self.latest.followed_by(time_ms, counters));
+        for (ring, span) in self.rings.iter_mut().zip([Span::Minutes, Span::Hours]) {
+            let (step_ms, length_ms) = span.lengths_ms();
+            let start = ring.start.get_or_insert_with(|| self.latest.clone());
+            if time_ms - start.time_ms >= step_ms {
+                ring.steps.push_back(Arc::new(Step::between(start, &self.latest)));
+                *start = self.latest.clone();
+            }
+            while ring.steps.pop_front_if(|step| time_ms - step.time_ms >= length_ms).is_some() {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counters(queue: &str, subscription: &str, totals: [u64; 3]) -> (Arc<Name>, Counters) {
+        let name = Name { namespace: "n".into(), queue: queue.into(), subscription: subscription.into() };
+        (Arc::new(name), Counters { totals, length: 5, parked: 1 })
+    }
+
+    #[test]
+    fn a_sum_counts_each_queues_publishes_once() {
+        let mut history = History::default();
+        history.add(1000, &[counters("q", "a", [100, 50, 0]), counters("q", "b", [100, 0, 0])]);
+        history.add(3000, &[counters("q", "a", [120, 60, 2]), counters("q", "b", [120, 4, 0])]);
+        let steps = history.steps(Span::Minutes);
+        let rates = Rates { published: 10.0, acknowledged: 7.0, failed: 1.0 };
+        assert_eq!(
+            steps[0].point(|_| true),
+            Point { time_ms: 3000, rates, length: 10, parked: 2, is_partial: false }
+        );
+        assert_eq!(steps[0].point(|name| name.subscription == "b").rates.published, 10.0);
+    }
+
+    #[test]
+    fn the_history_is_bounded_and_keeps_the_busiest() {
+        let mut history = History::default();
+        let mut all: Vec<_> = (0..210).map(|nth| counters(&format!("q{nth:03}"), "s", [0; 3])).collect();
+        for step in 1..=1000 {
+            all.iter_mut().zip(0..).for_each(|((_, one), nth)| one.totals[0] += 30 * nth);
+            history.add(step * 30_000, &all);
+        }
+        assert_eq!((history.steps(Span::Minutes).len(), history.steps(Span::Hours).len()), (20, 360));
+        let last = history.steps(Span::Hours).pop().unwrap();
+        let published = |queue: &str| last.point(|name| name.queue == queue).rates.published;
+        assert_eq!((published("q209"), published("q010"), published("q009")), (209.0, 10.0, 0.0));
+        assert!(last.point(|_| true).is_partial);
+        assert_eq!(history.latest().rates(("n", "q009", "s")).published.round(), 9.0);
+    }
+}

@@ -1,0 +1,136 @@
+//! Message rates and their recent history. The leader samples the replicated counters into its memory, so the
+//! history starts again when the leader changes.
+
+mod history;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::read::{self, QueueSummary, ReadError};
+
+use super::access::Need;
+use super::error::QueryError;
+use super::summaries::walk;
+use super::{Context, Service};
+use crate::shards::Shard;
+use history::{Counters, History, Name, Sample};
+pub use history::{Point, Rates, Span};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// With more subscriptions the interval grows, so that sampling takes about the same share of a core.
+const SUBSCRIPTIONS_PER_INTERVAL: usize = 2000;
+/// Subscriptions beyond this many have no rates.
+const SUBSCRIPTIONS_MAX: usize = 100_000;
+
+#[derive(Default)]
+pub(super) struct Shared(Mutex<History>);
+
+/// The rates of all subscriptions at one moment.
+pub struct CurrentRates {
+    namespace: String,
+    sample: Arc<Sample>,
+}
+
+impl CurrentRates {
+    /// A subscription's rates over the last few seconds.
+    pub fn of(&self, queue: &str, subscription: &str) -> Rates {
+        self.sample.rates((&self.namespace, queue, subscription))
+    }
+}
+
+impl Service {
+    /// Samples whenever this node leads, until it stops.
+    pub fn keep_rates(&self, shard: Shard) {
+        let service = self.clone();
+        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(keep(service, shard)));
+    }
+
+    /// For queues that the caller has already been permitted to see.
+    pub fn current_rates(&self, context: &Context) -> CurrentRates {
+        CurrentRates { namespace: context.namespace().into(), sample: self.0.rates.0.lock().latest() }
+    }
+
+    /// The history of one subscription, or the sum over all that the caller may see. Oldest first.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn rate_history(
+        &self,
+        context: &Context,
+        source: Option<(&str, &str)>,
+        span: Span,
+    ) -> Result<Vec<Point>, QueryError> {
+        match source {
+            Some((queue, subscription)) => drop(self.stat(context, queue, subscription.into()).await?),
+            None => drop(self.query(context, [Need::Nothing], |_| Ok(())).await?),
+        }
+        let is_wanted = |name: &Name| {
+            name.namespace == context.namespace()
+                && source.is_none_or(|source| source == (&name.queue, &name.subscription))
+                && context.permit(Need::Any(&name.queue)).is_ok()
+        };
+        let steps = self.0.rates.0.lock().steps(span);
+        Ok(steps.iter().map(|step| step.point(is_wanted)).collect())
+    }
+}
+
+async fn keep(service: Service, shard: Shard) {
+    let mut leadership = shard.leadership.clone();
+    while leadership.wait_for(|now| now.mine).await.is_ok() {
+        tokio::select! {
+            biased;
+            _ = shard.lost_leadership() => {}
+            () = sample_forever(&service, &shard) => {}
+        }
+        *service.0.rates.0.lock() = History::default();
+    }
+}
+
+async fn sample_forever(service: &Service, shard: &Shard) {
+    let (mut counters, mut read_at) = (Vec::new(), None);
+    loop {
+        let applied = shard.state().applied().last.map(|id| id.index);
+        if applied != read_at {
+            counters = read_counters(shard).await.unwrap_or_else(|error| {
+                tracing::warn!("failed to sample message rates: {error}");
+                Vec::new()
+            });
+            read_at = applied;
+        }
+        // Before the leader knows the replicated time, a sample would have a wrong one.
+        if let Some(now_ms) = shard.time.known_ms() {
+            service.0.rates.0.lock().add(now_ms, &counters);
+        }
+        tokio::time::sleep(INTERVAL * (1 + counters.len() / SUBSCRIPTIONS_PER_INTERVAL) as u32).await;
+    }
+}
+
+/// Sorted by name, as the state is.
+async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, ReadError> {
+    let (mut found, mut after) = (Vec::new(), String::new());
+    loop {
+        let (namespaces, more) = read::namespaces(&shard.state().read(), &after, 0)?;
+        for namespace in namespaces.iter().filter(|namespace| namespace.queues > 0) {
+            let add = |QueueSummary { name: queue, subs }| {
+                for sub in subs {
+                    let (namespace, queue) = (namespace.name.clone(), queue.clone());
+                    let name = Name { namespace, queue, subscription: sub.name };
+                    found.push((Arc::new(name), Counters::of(&sub.stat)));
+                }
+                found.len() < SUBSCRIPTIONS_MAX
+            };
+            match walk(shard, &namespace.name, "", add).await {
+                Err(ReadError::Refused(_)) | Ok(()) => {} // it may have been deleted meanwhile
+                Err(error) => return Err(error),
+            }
+            if found.len() >= SUBSCRIPTIONS_MAX {
+                return Ok(found);
+            }
+        }
+        match namespaces.last() {
+            Some(last) if more => after.clone_from(&last.name),
+            _ => return Ok(found),
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! One-shot receive: leases up to n messages to a caller that keeps no stream open.
+//!
+//! The call attaches a [one-shot session](one_shot) with a credit of n, waits for a lease, sets the credit to
+//! 0, and returns what the session holds then.
+
+use std::time::Duration;
+
+use quorate_machine::command::{Attach, Credit, Detach, Outcome, Settle, SettleRange};
+use quorate_machine::effect::Lease;
+use quorate_machine::limits::{
+    LEASE_MS_MAX, LEASE_MS_MIN, PEEK_BYTES_MAX, SESSION_TIMEOUT_MS_MIN, SETTLE_MESSAGES_MAX,
+};
+use quorate_machine::read;
+use quorate_machine::reply::{Attached, Problem, Refusal};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::consume::Delivery;
+use super::error::{CommandError, Unavailable};
+use super::kv::WAIT_MS_MAX;
+use super::{Context, Service, bounded, or_default};
+use crate::shards::Shard;
+use crate::shards::delivery::{Notification, one_shot};
+
+/// All messages of one call fit in one settle.
+pub const COUNT_MAX: u32 = SETTLE_MESSAGES_MAX as u32;
+
+/// What a caller wants to receive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Receive {
+    /// The queue.
+    pub queue: String,
+    /// The subscription; empty means `default`.
+    pub subscription: String,
+    /// The most messages; 0 means 1.
+    pub count: u32,
+    /// How long to wait for the first message.
+    pub wait_ms: u64,
+    /// The length of the leases; 0: as the subscription has it.
+    pub lease_ms: u64,
+    /// The consumer's name in listings.
+    pub name: String,
+}
+
+/// The result of a receive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Received {
+    /// In delivery order.
+    pub deliveries: Vec<Delivery>,
+    /// The subscription acknowledges on delivery, so there are no leases to settle.
+    pub is_acknowledged: bool,
+}
+
+type Reply = oneshot::Sender<Result<Received, CommandError>>;
+
+struct Call {
+    service: Service,
+    context: Context,
+    shard: Shard,
+    attached: Attached,
+    /// Queue and subscription.
+    source: (String, String),
+}
+
+impl Service {
+    /// Leases messages. The leases last until they are settled or expire, also under a new leader.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. Messages that a failed call has leased are delivered again.
+    pub async fn receive(&self, context: &Context, wanted: Receive) -> Result<Received, CommandError> {
+        let credit = bounded("count", wanted.count, 1, COUNT_MAX)?;
+        Refusal::unless_at_most("wait_ms", wanted.wait_ms, WAIT_MS_MAX, "ms")?;
+        if !matches!(wanted.lease_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) {
+            let problem = Problem::NotWithin { found: wanted.lease_ms, min: LEASE_MS_MIN, max: LEASE_MS_MAX };
+            return Err(Refusal::Invalid { field: "lease_ms", problem }.into());
+        }
+        let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
+        let source = (wanted.queue, or_default(wanted.subscription));
+        let attach = Attach {
+            namespace: context.namespace().into(),
+            queue: source.0.clone(),
+            subscription: source.1.clone(),
+            session: one_shot::name(self.random_id()),
+            credit,
+            session_timeout_ms: SESSION_TIMEOUT_MS_MIN,
+            name: wanted.name,
+            credit_bytes: PEEK_BYTES_MAX as u64,
+        };
+        let shard = self.shard(context)?.clone();
+        let attached = self.propose(context, attach).await?;
+        let call = Call { service: self.clone(), context: context.clone(), shard, attached, source };
+        let (reply, received) = oneshot::channel();
+        // A task, so that the session is cleaned up if the caller goes away.
+        self.0.streams.spawn(call.run(deadline, wanted.lease_ms, reply));
+        received.await.unwrap_or(Err(CommandError::Unknown))
+    }
+}
+
+impl Call {
+    async fn run(self, deadline: Instant, lease_ms: u64, mut reply: Reply) {
+        let Attached { consumer, generation, .. } = self.attached;
+        let news = self.shard.hub.open(consumer, generation, Duration::from_millis(SESSION_TIMEOUT_MS_MIN));
+        let result = tokio::select! {
+            biased;
+            result = Box::pin(self.receive(news, deadline, lease_ms)) => result,
+            why = self.shard.lost_leadership() => Err(why.into()),
+            why = self.service.access_changed(&self.context) => Err(why.into()),
+            () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
+            () = reply.closed() => Err(CommandError::Unknown),
+        };
+        let has_leases = result.as_ref().is_ok_and(|it| !it.deliveries.is_empty() && !it.is_acknowledged);
+        if reply.send(result).is_err() || !has_leases {
+            let detach = self.shard.proposer.propose(Detach { consumer, generation, died: false }.into());
+            // If this fails, the leader's session timer ends the session.
+            let _ = self.service.0.stopping.run_until_cancelled(detach).await;
+        }
+        self.shard.hub.lost(consumer, generation);
+    }
+
+    async fn receive(
+        &self,
+        mut news: mpsc::Receiver<Notification>,
+        deadline: Instant,
+        lease_ms: u64,
+    ) -> Result<Received, CommandError> {
+        let Attached { consumer, generation, settings, .. } = self.attached;
+        if self.held()?.is_empty() && tokio::time::timeout_at(deadline, news.recv()).await.is_err() {
+            return Ok(Received::default());
+        }
+        match self.service.propose(&self.context, Credit { consumer, generation, credit: 0, away: 0 }).await {
+            // Its queue is gone, for example. The next call reports that.
+            Err(CommandError::Refused(Refusal::UnknownConsumer)) => return Ok(Received::default()),
+            done => done?,
+        }
+        if lease_ms != 0 && !settings.auto_ack {
+            self.settle(&self.held()?, Outcome::Extend, lease_ms).await?;
+        }
+        let leases = self.held()?;
+        let mut deliveries = self.load(&leases).await?;
+        if settings.auto_ack {
+            let refused = self.settle(&leases, Outcome::Ack, 0).await?;
+            deliveries.retain(|one| !refused.iter().any(|positions| positions.contains(&one.position)));
+        }
+        self.record(&deliveries);
+        Ok(Received { deliveries, is_acknowledged: settings.auto_ack })
+    }
+
+    fn held(&self) -> Result<Vec<Lease>, CommandError> {
+        Ok(read::held(&self.shard.state().read(), self.attached.consumer)?.leases)
+    }
+
+    /// Returns the positions that the session no longer held.
+    async fn settle(
+        &self,
+        leases: &[Lease],
+        outcome: Outcome,
+        delay_ms: u64,
+    ) -> Result<Vec<std::ops::Range<u64>>, CommandError> {
+        if leases.is_empty() {
+            return Ok(Vec::new());
+        }
+        let range = |&Lease { first_position, count, first_token, .. }| SettleRange {
+            first_position,
+            count,
+            first_token,
+            outcome: outcome.into(),
+            delay_ms,
+            reason: 0,
+        };
+        let ranges = leases.iter().map(range).collect();
+        let settle = Settle { consumer: self.attached.consumer, ranges, reasons: Vec::new() };
+        let refused = self.service.propose(&self.context, settle).await?.refused;
+        Ok(refused.iter().map(|it| it.first_position..it.first_position + u64::from(it.count)).collect())
+    }
+
+    /// Waits while clients have too many unread responses.
+    async fn load(&self, leases: &[Lease]) -> Result<Vec<Delivery>, CommandError> {
+        let load = || {
+            let (now_ms, mut deliveries) = (self.shard.time.now_ms(), Vec::new());
+            for lease in leases {
+                let messages = read::lease_messages(&self.shard.state().read(), lease)?;
+                deliveries.extend(messages.into_iter().map(|leased| Delivery {
+                    position: leased.position,
+                    token: leased.token,
+                    attempt: lease.attempt,
+                    published_at_ms: leased.published_at_ms,
+                    lease_left_ms: lease.deadline_ms.saturating_sub(now_ms),
+                    message: leased.message,
+                }));
+            }
+            let bytes = deliveries.iter().map(|one| one.message.len()).sum();
+            Ok::<_, CommandError>((deliveries, bytes))
+        };
+        Ok(self.service.send_budget().make(load).await?.0)
+    }
+
+    fn record(&self, deliveries: &[Delivery]) {
+        let now_ms = self.shard.time.now_ms();
+        let waited_ms = |one: &Delivery| now_ms.saturating_sub(one.published_at_ms);
+        for first in deliveries.iter().filter(|one| one.attempt == 1) {
+            self.service.0.meters.handed_out(1, waited_ms(first));
+        }
+        let traced =
+            deliveries.iter().map(|one| (one.position, Duration::from_millis(waited_ms(one)), &one.message));
+        let is_leased = !self.attached.settings.auto_ack;
+        self.service.0.tracer.delivered(&self.context, &self.source, is_leased, traced);
+    }
+}
