@@ -10,6 +10,7 @@ use quorate_storage::disk::{DiskRunner, Threads};
 
 use crate::backups::{BackupBytes, Schedule};
 use crate::clock::{Clock, SystemClock};
+use crate::edge::http::port::Routes;
 use crate::edge::issuer::FetchKeys;
 use crate::random::{Random, SystemRandom};
 use crate::service::traces::Traces;
@@ -37,6 +38,8 @@ pub struct Components {
     pub backups: Option<Schedule>,
     /// Fetches the JWT issuer's keys, if they are at a URL.
     pub fetch_keys: Option<FetchKeys>,
+    /// The HTTP API and the console. Without them the HTTP port has only health and metrics.
+    pub http_api: Option<Routes>,
 }
 
 impl Components {
@@ -53,6 +56,7 @@ impl Components {
             versions: Versions::OWN,
             backups: None,
             fetch_keys: None,
+            http_api: None,
         }
     }
 }

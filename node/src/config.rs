@@ -25,6 +25,8 @@ pub struct Config {
     pub peer_addr: String,
     /// `host:port` to serve health on, over HTTP.
     pub http_addr: String,
+    /// Settings of the HTTP API, which is served there too.
+    pub http: crate::http::Settings,
     /// `host:port` at which clients reach it, if that is not where it listens: behind a load balancer, or in
     /// a container.
     pub advertise_client_addr: Option<String>,
@@ -118,6 +120,7 @@ impl Config {
             client_addr: "127.0.0.1:7400".into(),
             peer_addr: "127.0.0.1:7401".into(),
             http_addr: "127.0.0.1:7402".into(),
+            http: crate::http::Settings::default(),
             advertise_client_addr: None,
             advertise_peer_addr: None,
             bootstrap: Vec::new(),
@@ -374,7 +377,8 @@ impl Config {
     }
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether a host name or address stands for this machine.
+pub fn is_loopback(host: &str) -> bool {
     host == "localhost"
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|addr| addr.is_loopback())
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use futures::stream::select;
 use parking_lot::Mutex;
 use quorate_machine::read;
 use quorate_proto::peer::v1::AdoptRequest;
@@ -23,12 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{self, Members};
 use crate::components::Components;
-use crate::config::{Config, Invalid, MISSING_TOKEN, Tls};
-use crate::edge::forward::{Forwarder, handshake};
-use crate::edge::grpc::Api;
-use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
-use crate::edge::listen::slots::Slots;
-use crate::edge::{http, issuer, listen};
+use crate::config::{Config, Invalid, MISSING_TOKEN};
+use crate::edge::issuer;
+use crate::servers::{self, Listeners};
 use crate::service::access::Proofs;
 use crate::service::access::jwt::{Fetched, Jwt};
 use crate::service::access::passwords::Passwords;
@@ -258,7 +254,7 @@ async fn listen_and_serve(
     let jwt = jwt.map_err(refused)?;
     let to_fetch = jwt.as_ref().and_then(Jwt::to_fetch);
     let passwords = Passwords::new(parts.disk.clone(), move || random.id());
-    let proofs = Proofs { passwords, first_token: config.first_token, jwt };
+    let proofs = Proofs { passwords, first_token: config.first_token, jwt, random: parts.random.clone() };
     let service = Service::new(
         parts.transport.clone(),
         admission,
@@ -271,26 +267,8 @@ async fn listen_and_serve(
     let node =
         LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
     let peer_api = PeerApi::new(node, found.map(|found| as_member(found, parts, &place)), adopt, join);
-    let of_clients = Slots::new("clients", config.client_connections_max);
-    let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
-    let router = Api::new(service.clone()).router(config.half_read_bytes_max, forwarder).await;
-    let router = router.map_err(|e| StartError::Service(e.to_string()))?;
-    let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
-    let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
-    let peers = listen::incoming(peers, of_peers.clone());
-    let (peers, forwarded) = handshake::split(peers, service.clone(), of_clients.clone());
-    let mut servers = vec![
-        http::serve(
-            service.clone(),
-            &[&of_clients, &of_peers],
-            config.tls.as_ref().map(|tls| secured(tls, ports)),
-            health,
-            of_http,
-            stop.clone(),
-        ),
-        listen::serve(router, select(listen::incoming(clients, of_clients), forwarded), stop.clone()),
-        listen::serve(quorate_raft::service::router(peer_api.clone()), peers, stop.clone()),
-    ];
+    let listeners = Listeners { clients, peers, http: health };
+    let mut servers = servers::start(config, parts, ports, listeners, (&service, &peer_api), &stop).await?;
     if let Some(to_fetch) = to_fetch {
         servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
@@ -306,11 +284,6 @@ fn keep_jwt_keys(
     let problem = "cannot be a URL in this program; use a file".into();
     let fetch = parts.fetch_keys.clone().ok_or(Invalid { key: "jwt-keys", problem })?;
     Ok(tokio::spawn(stop.run_until_cancelled_owned(issuer::keep(url, fetch, fetched)).map(drop)))
-}
-
-/// What the port for health has to know of certificates.
-fn secured(tls: &Tls, ports: &Ports) -> http::Secured {
-    http::Secured { acceptors: ports.acceptors.clone(), only_by_token: tls.client_ca.is_some() }
 }
 
 async fn bind(port: &dyn Transport, addr: &str, what: &'static str) -> Result<Box<dyn Listener>, StartError> {
@@ -463,6 +436,9 @@ async fn start_shard(
     started.peer_api.add_replica(SHARD, replica);
     started.service.serve(me.clone(), members, shard.clone());
     started.service.keep_schedules(shard.clone());
+    if parts.http_api.is_some() && config.http.is_enabled {
+        started.service.keep_rates(shard.clone());
+    }
     started.service.keep_compact(config.compact_above_bytes);
     if let Some(backups) = parts.backups.clone() {
         let running = backups.run(started.service.clone(), shard.clone());

@@ -56,8 +56,11 @@ impl Ports {
         // Each step adds one file to those before it, so that an error names the right setting.
         let for_clients =
             |ca, protocol| Acceptor::for_clients(identity.clone(), ca, cluster.clone(), protocol);
-        let http = for_clients(None, HTTP_1).map_err(wrong("tls-key"))?;
+        for_clients(None, HTTP_1).map_err(wrong("tls-key"))?;
         let clients = for_clients(tls.client_ca.clone(), HTTP_2).map_err(wrong("tls-client-ca"))?;
+        // Probes have no certificate, so only the API requires one.
+        let http = Acceptor::for_anyone(identity.clone(), tls.client_ca.clone(), cluster.clone(), HTTP_1);
+        let http = http.map_err(wrong("tls-client-ca"))?;
         let peers = Acceptor::for_members(identity.clone(), ca.clone(), cluster.clone());
         let peers = peers.map_err(wrong("tls-peer-ca"))?;
         let connector = Connector::to_members(identity.clone(), ca.clone(), cluster.clone());

@@ -80,3 +80,9 @@ pub(super) fn note_more(shown: u64) {
     let _ =
         writeln!(std::io::stderr().lock(), "note: only the first {shown} are listed; raise --count for more");
 }
+
+/// Prints a hint on standard error.
+#[cfg(feature = "node")]
+pub(super) fn note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "{text}"); // nobody may be reading
+}

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::service::access::credentials::{Credentials, Secret};
 
 /// A token, or a name with its password; `None` if it is neither.
-pub(super) fn read(value: &str) -> Option<Credentials> {
+pub fn read(value: &str) -> Option<Credentials> {
     let (scheme, rest) = value.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(Credentials::Token(Secret::new(rest.trim().to_owned())));

@@ -26,6 +26,11 @@ impl<T> Accepted<T> {
         Self { stream, user }
     }
 
+    /// Whether the other side presented a certificate, which was then verified.
+    pub fn has_certificate(&self) -> bool {
+        self.stream.get_ref().1.peer_certificates().is_some()
+    }
+
     /// The user that the other side's certificate names, if it does.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()

@@ -47,10 +47,33 @@ impl Acceptor {
         cluster: String,
         protocol: &'static [u8],
     ) -> Result<Self, Error> {
+        Self::verifying(identity, client_ca, cluster, protocol, Certificate::Required)
+    }
+
+    /// Like [`Self::for_clients`], but also accepts clients that present no certificate.
+    ///
+    /// # Errors
+    /// A file cannot be used.
+    pub fn for_anyone(
+        identity: Identity,
+        client_ca: Option<PathBuf>,
+        cluster: String,
+        protocol: &'static [u8],
+    ) -> Result<Self, Error> {
+        Self::verifying(identity, client_ca, cluster, protocol, Certificate::Optional)
+    }
+
+    fn verifying(
+        identity: Identity,
+        client_ca: Option<PathBuf>,
+        cluster: String,
+        protocol: &'static [u8],
+        certificate: Certificate,
+    ) -> Result<Self, Error> {
         let read = [identity.cert.clone(), identity.key.clone()].into_iter().chain(client_ca.clone());
         let read: Vec<PathBuf> = read.collect();
         let make = move || {
-            let verifier = client_ca.as_deref().map(signed_by).transpose()?;
+            let verifier = client_ca.as_deref().map(|ca| signed_by(ca, certificate)).transpose()?;
             config(&identity, verifier, protocol)
         };
         Ok(Self { config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?, cluster })
@@ -64,7 +87,7 @@ impl Acceptor {
         let read = [identity.cert.clone(), identity.key.clone(), ca.clone()];
         let of = cluster.clone();
         let make = move || {
-            let verifier = FromMembers { cluster: of.clone(), chain: signed_by(&ca)? };
+            let verifier = FromMembers { cluster: of.clone(), chain: signed_by(&ca, Certificate::Required)? };
             config(&identity, Some(Arc::new(verifier)), HTTP_2)
         };
         Ok(Self { config: Live::new("certificates", read.iter().map(PathBuf::as_path), make)?, cluster })
@@ -80,9 +103,20 @@ impl Acceptor {
     }
 }
 
-fn signed_by(ca: &Path) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+#[derive(Clone, Copy)]
+enum Certificate {
+    Required,
+    Optional,
+}
+
+fn signed_by(ca: &Path, certificate: Certificate) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let roots = Arc::new(files::roots(ca)?);
-    WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(|e| Error::of(ca, e))
+    let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
+    let builder = match certificate {
+        Certificate::Required => builder,
+        Certificate::Optional => builder.allow_unauthenticated(),
+    };
+    builder.build().map_err(|e| Error::of(ca, e))
 }
 
 fn config(

@@ -411,6 +411,7 @@ impl NodeHost {
                 .map(|pieces| Arc::new(move || futures::stream::iter(pieces.clone()).map(Ok).boxed()) as _),
             versions: self.program.get(),
             fetch_keys: None,
+            http_api: None,
             backups: self.scheduled_backups.borrow().clone(),
         };
         (config, parts)

@@ -11,7 +11,7 @@ use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{fit_descriptors, not_started};
 use crate::Failure;
-use crate::output::{print_line, warn};
+use crate::output::{note, print_line, warn};
 use crate::stop::Stop;
 
 /// Distance between the ports of two nodes.
@@ -40,7 +40,7 @@ pub struct Args {
     #[arg(long, default_value = "./quorate-data", value_name = "DIR")]
     data_dir: PathBuf,
     /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for peers and
-    /// health checks; 0: pick free ports and print them
+    /// HTTP; 0: pick free ports and print them
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(0..=65_000))]
     port_base: u16,
     /// Keep the data in a temporary directory that is deleted on exit
@@ -66,7 +66,7 @@ impl Drop for Ephemeral {
 pub async fn run(args: Args) -> Result<(), Failure> {
     let log = Log { levels: log::levels("warn").map_err(wrong_log)?, is_json: false };
     log::to_stderr(log);
-    let mut parts = Components::system();
+    let mut parts = Components { http_api: Some(quorate_http::routes), ..Components::system() };
     let (dir, _ephemeral) = if args.ephemeral {
         let name = format!("quorate-dev-{}", quorate_raft::hex(&parts.random.id()));
         let dir = std::env::temp_dir().join(name);
@@ -119,6 +119,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
                 print_line(&format!("  health and metrics at {}", health.join(",")))?;
             }
             commands.iter().try_for_each(|command| print_line(&format!("  {command}")))?;
+            // On standard error, because scripts read the lines above.
+            note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             stop.asked().await;
         }
     }

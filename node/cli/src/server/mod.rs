@@ -1,6 +1,7 @@
 //! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
 pub(super) mod dev;
+mod http;
 mod jwks;
 mod log;
 mod outputs;

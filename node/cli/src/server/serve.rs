@@ -59,10 +59,22 @@ pub struct Args {
     /// Listen address (host:port) for the other nodes [default: 127.0.0.1:7401]
     #[arg(long, value_name = "ADDR")]
     peer_addr: Option<String>,
-    /// Listen address (host:port) for HTTP metrics and health checks: /livez, /startupz, /readyz
+    /// Listen address (host:port) for the HTTP API, the console, metrics and health checks
     /// [default: 127.0.0.1:7402]
     #[arg(long, value_name = "ADDR")]
     http_addr: Option<String>,
+    /// Serve only metrics and health checks on --http-addr
+    #[arg(long)]
+    no_http_api: bool,
+    /// Comma-separated host names, besides localhost, under which a cluster without users serves the HTTP API
+    #[arg(long, value_name = "NAMES")]
+    http_hosts: Option<String>,
+    /// Comma-separated origins, such as https://app.example.com, whose pages may call the HTTP API
+    #[arg(long, value_name = "ORIGINS")]
+    http_cors_origins: Option<String>,
+    /// How long the HTTP API remembers an Idempotency-Key [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    idempotency_window: Option<String>,
     /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
     /// a container or behind a load balancer
     #[arg(long, value_name = "ADDR")]
@@ -228,6 +240,10 @@ impl Args {
             ("client-addr", &self.client_addr),
             ("peer-addr", &self.peer_addr),
             ("http-addr", &self.http_addr),
+            ("no-http-api", &self.no_http_api.then(|| "true".to_owned())),
+            ("http-hosts", &self.http_hosts),
+            ("http-cors-origins", &self.http_cors_origins),
+            ("idempotency-window", &self.idempotency_window),
             ("advertise-client-addr", &self.advertise_client_addr),
             ("advertise-peer-addr", &self.advertise_peer_addr),
             ("bootstrap", &self.bootstrap),
@@ -304,7 +320,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let traces = collector.clone().map(|collector| collector as Arc<dyn Traces>);
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
     let fetch_keys = Some(Arc::new(super::jwks::fetch) as _);
-    let parts = Components { traces, first_backup, backups, fetch_keys, ..Components::system() };
+    let http_api = Some(quorate_http::routes as _);
+    let parts = Components { traces, first_backup, backups, fetch_keys, http_api, ..Components::system() };
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {

@@ -14,12 +14,16 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 42] = [
+pub(crate) const KEYS: [&str; 46] = [
     "name",
     "data-dir",
     "client-addr",
     "peer-addr",
     "http-addr",
+    "no-http-api",
+    "http-hosts",
+    "http-cors-origins",
+    "idempotency-window",
     "advertise-client-addr",
     "advertise-peer-addr",
     "bootstrap",
@@ -145,6 +149,7 @@ impl Settings {
         if let Some(addr) = text("http-addr") {
             config.http_addr = addr.into();
         }
+        config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
         config.advertise_peer_addr = text("advertise-peer-addr").map(str::to_owned);
         config.bootstrap = bootstrap(text("bootstrap").unwrap_or_default())?;
@@ -211,7 +216,7 @@ impl Settings {
         self.0.get(key).map_or("", |(value, _)| value.as_str())
     }
 
-    fn is_on(&self, key: &'static str) -> Result<bool, Invalid> {
+    pub(super) fn is_on(&self, key: &'static str) -> Result<bool, Invalid> {
         match self.0.get(key).map_or("false", |(value, _)| value.as_str()) {
             "true" => Ok(true),
             "false" => Ok(false),
@@ -300,6 +305,7 @@ fn default(key: &str) -> Option<String> {
         "client-addr" => Some(config.client_addr),
         "peer-addr" => Some(config.peer_addr),
         "http-addr" => Some(config.http_addr),
+        "idempotency-window" => Some(format!("{}h", config.http.idempotency_window.as_secs() / 3600)),
         "log-bytes-max" => Some(format!("{}MiB", config.raft.log_bytes_max >> 20)),
         "map-bytes-max" => Some(format!("{}GiB", config.map_bytes_max >> 30)),
         "client-connections-max" => Some(config.client_connections_max.to_string()),
@@ -354,7 +360,7 @@ fn read_file(path: &Path) -> Result<BTreeMap<String, String>, Error> {
 }
 
 fn is_switch(key: &str) -> bool {
-    ["rejoin", "insecure"].contains(&key)
+    ["rejoin", "insecure", "no-http-api"].contains(&key)
 }
 
 /// Whether a setting may be a plain number: of things, or of bytes.

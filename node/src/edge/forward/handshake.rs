@@ -6,6 +6,8 @@
 //! ```text
 //! 0 "FWD1" | 4 cluster id | 20 the leader's node id, u64 | 28 length, u16 | 30 the certificate's user
 //! ```
+//!
+//! A connection for the HTTP API begins with "FWH1" instead.
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::Protocol;
 use crate::edge::listen::descriptors::PEER_CONNECTIONS_MAX;
 use crate::edge::listen::slots::Slots;
 use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
@@ -24,15 +27,25 @@ use crate::service::Service;
 use crate::service::leader::MemberId;
 
 /// Its first byte differs from that of the HTTP/2 preface, with which Raft's connections begin.
-const MAGIC: [u8; 4] = *b"FWD1";
+const MAGIC: [[u8; 4]; 2] = [*b"FWD1", *b"FWH1"];
 const CONFIRMED: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The follower's side. `user` is the one that the client's certificate names.
-pub(super) async fn request(io: &mut BoxedIo, leader: MemberId, user: Option<&str>) -> io::Result<()> {
+pub(super) async fn request(
+    io: &mut BoxedIo,
+    (protocol, leader): (Protocol, MemberId),
+    user: Option<&str>,
+) -> io::Result<()> {
     let user = user.unwrap_or_default().as_bytes();
     let length = u16::try_from(user.len()).map_err(io::Error::other)?;
-    let parts = [&MAGIC[..], &leader.cluster_id, &leader.node_id.to_be_bytes(), &length.to_be_bytes(), user];
+    let parts = [
+        &MAGIC[protocol as usize][..],
+        &leader.cluster_id,
+        &leader.node_id.to_be_bytes(),
+        &length.to_be_bytes(),
+        user,
+    ];
     io.write_all(&parts.concat()).await?;
     io.flush().await?;
     match io.read_u8().await? {
@@ -42,21 +55,22 @@ pub(super) async fn request(io: &mut BoxedIo, leader: MemberId, user: Option<&st
 }
 
 /// Splits the peer port's connections into Raft's and forwarded ones, which take one of the `clients`' slots.
-/// The second stream advances only while the first one is polled.
+/// There is a stream of them for each [`Protocol`]; these advance only while Raft's is polled.
 pub fn split(
     incoming: impl Stream<Item = Guarded>,
     service: Service,
     clients: Slots,
-) -> (impl Stream<Item = Guarded>, impl Stream<Item = Guarded>) {
-    let (to_clients, forwarded) = mpsc::channel(1);
+) -> (impl Stream<Item = Guarded>, [ReceiverStream<Guarded>; 2]) {
+    let ((to_grpc, grpc), (to_http, http)) = (mpsc::channel(1), mpsc::channel(1));
+    let to_clients = [to_grpc, to_http];
     let sort = move |mut io: Guarded| {
         let (me, clients, to_clients) = (service.member_id(), clients.clone(), to_clients.clone());
         async move {
-            if io.peek().await.ok()? != MAGIC[0] {
+            if io.peek().await.ok()? != MAGIC[0][0] {
                 return Some(io);
             }
             match tokio::time::timeout(TIMEOUT, accept(io, me, &clients)).await.ok()? {
-                Ok(io) => drop(to_clients.send(io).await),
+                Ok((protocol, io)) => drop(to_clients[protocol].send(io).await),
                 Err(error) => tracing::debug!("rejected a forwarded connection: {error}"),
             }
             None
@@ -65,11 +79,11 @@ pub fn split(
     // More than there are slots, so that a new connection can always evict a silent one.
     let of_raft =
         incoming.map(sort).buffer_unordered(2 * PEER_CONNECTIONS_MAX).filter_map(std::future::ready);
-    (of_raft, ReceiverStream::new(forwarded))
+    (of_raft, [grpc, http].map(ReceiverStream::new))
 }
 
-async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::Result<Guarded> {
-    let (leader, user) = read(&mut io).await?;
+async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::Result<(usize, Guarded)> {
+    let (protocol, leader, user) = read(&mut io).await?;
     if Some(leader) != me {
         return Err(io::Error::other("it is meant for another node or cluster"));
     }
@@ -81,21 +95,20 @@ async fn accept(mut io: Guarded, me: Option<MemberId>, clients: &Slots) -> io::R
     let mut io = io.into_forwarded(slot, user, HTTP2_PREFACE_BYTES);
     io.write_all(&[CONFIRMED]).await?;
     io.flush().await?;
-    Ok(io)
+    Ok((protocol, io))
 }
 
-async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(MemberId, Option<Arc<str>>)> {
+async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(usize, MemberId, Option<Arc<str>>)> {
     let (mut magic, mut cluster_id) = ([0; 4], [0; 16]);
     io.read_exact(&mut magic).await?;
-    if magic != MAGIC {
-        return Err(io::Error::other("unknown protocol"));
-    }
+    let protocol = MAGIC.iter().position(|known| *known == magic);
+    let protocol = protocol.ok_or_else(|| io::Error::other("unknown protocol"))?;
     io.read_exact(&mut cluster_id).await?;
     let node_id = io.read_u64().await?;
     let mut user = vec![0; io.read_u16().await?.into()];
     io.read_exact(&mut user).await?;
     let user = String::from_utf8(user).map_err(io::Error::other)?;
-    Ok((MemberId { cluster_id, node_id }, (!user.is_empty()).then(|| user.into())))
+    Ok((protocol, MemberId { cluster_id, node_id }, (!user.is_empty()).then(|| user.into())))
 }
 
 #[cfg(test)]
@@ -110,8 +123,10 @@ mod tests {
         let slot = Slots::new("peers", 1).take().expect("a slot");
         let server = Guarded::new(Box::new(server), slot, HTTP2_PREFACE_BYTES);
         let mut follower: BoxedIo = Box::new(follower);
-        let (asked, accepted) =
-            tokio::join!(request(&mut follower, leader, user), accept(server, Some(ME), clients));
+        let (asked, accepted) = tokio::join!(
+            request(&mut follower, (Protocol::Http, leader), user),
+            accept(server, Some(ME), clients)
+        );
         assert_eq!(asked.is_ok(), accepted.is_ok());
         asked.is_ok()
     }

@@ -44,14 +44,13 @@ pub(super) struct Link {
 }
 
 /// A forwarded request lost its connection to the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the outcome is unknown: this node forwarded the request and lost the connection to the leader")]
 pub struct Lost;
 
 impl Describe for Lost {
     fn describe(&self) -> Description {
-        let message =
-            "the outcome is unknown: this node forwarded the request and lost the connection to the leader";
-        Description::new(Reason::Unknown, message)
+        Description::new(Reason::Unknown, self.to_string())
     }
 }
 

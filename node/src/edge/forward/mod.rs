@@ -33,7 +33,16 @@ const HANDSHAKES_MAX: usize = 16;
 
 /// Forwards requests. Clones share its limits.
 #[derive(Clone)]
-pub struct Forwarder(Arc<Shared>);
+pub struct Forwarder(Arc<Shared>, Protocol);
+
+/// Which of the leader's servers a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// The gRPC API.
+    Grpc,
+    /// The HTTP API.
+    Http,
+}
 
 struct Shared {
     service: Service,
@@ -55,7 +64,13 @@ pub enum Forwarded {
 impl Forwarder {
     /// `peers` reaches other members. Each connection to the leader takes one of the clients' `slots`.
     pub fn new(service: Service, peers: Arc<dyn Transport>, slots: Slots) -> Self {
-        Self(Arc::new(Shared { service, peers, slots, handshakes: Semaphore::new(HANDSHAKES_MAX) }))
+        let handshakes = Semaphore::new(HANDSHAKES_MAX);
+        Self(Arc::new(Shared { service, peers, slots, handshakes }), Protocol::Grpc)
+    }
+
+    /// A forwarder for the HTTP API that shares this one's limits.
+    pub fn for_http(&self) -> Self {
+        Self(Arc::clone(&self.0), Protocol::Http)
     }
 
     /// Whether requests may have to be forwarded at the moment.
@@ -100,7 +115,7 @@ impl Forwarder {
         // A slot without a call counts as idle, and could be evicted during the handshake.
         let _call = slot.call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
-        handshake::request(&mut io, leader.id, connection.user.as_deref()).await?;
+        handshake::request(&mut io, (self.1, leader.id), connection.user.as_deref()).await?;
         Link::over(io, slot, leader.id).await
     }
 }

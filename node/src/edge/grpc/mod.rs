@@ -102,18 +102,22 @@ impl Api {
         Ok(connection.map_or(Ok(Vec::new()), |connection| self.0.count_connection(context, connection))?)
     }
 
-    /// All services on one router, with health and reflection. Half-sent messages hold at most so many bytes.
-    pub async fn router(
-        &self,
-        half_read_bytes_max: usize,
-        forwarder: Forwarder,
-    ) -> Result<Router<Layers>, tonic_reflection::server::Error> {
+    /// The node's budget for partially received requests, which hold at most so many bytes.
+    pub fn half_read(&self, half_read_bytes_max: usize) -> HalfRead {
         let (send_budget, meters) = (self.0.send_budget().clone(), self.0.meters());
-        let half_read = HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
+        HalfRead::new(half_read_bytes_max, REQUEST_BYTES_MAX, send_budget, move |answer| {
             if let Some(reason) = status::reason(answer) {
                 meters.refused_call(&reason);
             }
-        });
+        })
+    }
+
+    /// All services on one router, with health and reflection.
+    pub async fn router(
+        &self,
+        half_read: HalfRead,
+        forwarder: Forwarder,
+    ) -> Result<Router<Layers>, tonic_reflection::server::Error> {
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", tonic_health::ServingStatus::Serving).await;
         let reflection = tonic_reflection::server::Builder::configure()

@@ -150,6 +150,7 @@ fn code(reason: Reason) -> Code {
         | Reason::UnknownQueue
         | Reason::UnknownSubscription
         | Reason::UnknownMessage
+        | Reason::UnknownKey
         | Reason::UnknownProducer
         | Reason::UnknownConsumer
         | Reason::UnknownMember

@@ -10,8 +10,6 @@
 //!
 //! The body of a failed probe lists the checks that failed.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Json;
@@ -21,14 +19,10 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use quorate_raft::transport::Listener;
 use quorate_tls::Acceptor;
 use serde_json::{Value, json};
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 use crate::edge::listen::slots::Slots;
-use crate::edge::listen::{self, Guarded};
 use crate::edge::{credentials, openmetrics};
 use crate::service::Service;
 use crate::service::access::credentials::Credentials;
@@ -42,7 +36,7 @@ struct Shown {
     service: Service,
     /// Of all ports.
     connections: Vec<Slots>,
-    /// Clients need a certificate, which nobody shows here: what they may see is for who has a token.
+    /// Clients need a certificate, which a scraper does not: what they may see is for who has a token.
     only_by_token: bool,
     acceptors: Vec<Arc<Acceptor>>,
 }
@@ -55,28 +49,17 @@ pub struct Secured {
     pub only_by_token: bool,
 }
 
-/// Serves health and figures until `stop` is cancelled. `others` are the connections of the other ports.
-/// Where clients need a certificate, whoever has no token sees no queues, also while there are no users.
-pub fn serve(
-    service: Service,
-    others: &[&Slots],
-    secured: Option<Secured>,
-    listener: Box<dyn Listener>,
-    slots: Slots,
-    stop: CancellationToken,
-) -> JoinHandle<()> {
-    let connections = others.iter().copied().chain([&slots]).cloned().collect();
+/// The routes. `connections` are the slots of all ports. Where clients need a certificate, whoever has no
+/// token sees no queues, also while there are no users.
+pub fn routes(service: Service, connections: Vec<Slots>, secured: Option<Secured>) -> Router {
     let only_by_token = secured.as_ref().is_some_and(|secured| secured.only_by_token);
     let acceptors = secured.map_or_else(Vec::new, |secured| secured.acceptors);
-    let router = Router::new()
+    Router::new()
         .route("/livez", get(async || answer(&[])))
         .route("/startupz", get(startupz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(Shown { service, connections, only_by_token, acceptors });
-    let served =
-        axum::serve(Incoming(listener, slots), router).with_graceful_shutdown(stop.clone().cancelled_owned());
-    tokio::spawn(listen::until_cut(stop, async move { served.await.map_err(|e| e.to_string()) }))
+        .with_state(Shown { service, connections, only_by_token, acceptors })
 }
 
 async fn startupz(State(Shown { service, .. }): State<Shown>) -> Answer {
@@ -112,22 +95,4 @@ fn answer(checks: &[(&str, bool)]) -> Answer {
     let failing: Vec<&str> = checks.iter().filter(|(_, holds)| !holds).map(|(name, _)| *name).collect();
     let status = if failing.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(json!({ "ok": failing.is_empty(), "failing": failing })))
-}
-
-/// The node's listener, as axum takes it.
-struct Incoming(Box<dyn Listener>, Slots);
-
-impl axum::serve::Listener for Incoming {
-    type Io = Guarded;
-    type Addr = Option<SocketAddr>;
-
-    /// Which requests are under way on a connection is not known here: it counts as idle, and goes when it is
-    /// old.
-    async fn accept(&mut self) -> (Guarded, Option<SocketAddr>) {
-        (listen::accept(&mut self.0, &self.1, 1).await, None)
-    }
-
-    fn local_addr(&self) -> io::Result<Option<SocketAddr>> {
-        self.0.local_addr().map(Some)
-    }
 }

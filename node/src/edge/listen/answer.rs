@@ -28,7 +28,7 @@ impl Whole {
 }
 
 /// See the module.
-pub(super) struct Taken {
+pub(in crate::edge) struct Taken {
     body: Body,
     _call: Option<Call>,
     taker: Option<Taker>,
@@ -40,7 +40,7 @@ pub(super) struct Taken {
 
 impl Taken {
     /// Around the body of an answer to `call`.
-    pub(super) fn around(
+    pub(in crate::edge) fn around(
         mut answer: Response<Body>,
         call: Option<Call>,
         send_budget: &SendBudget,

@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
 /// Most connections of peers. Each member has up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
-/// Most connections for health over HTTP.
+/// Most connections for health over HTTP. One that uses the HTTP API counts as a client's instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// With fewer, a node says that it has few.
 const FEW: u64 = 4096;

@@ -26,6 +26,8 @@ pub struct Connection {
     pub slot: Arc<Slot>,
     /// The user that the client's certificate names.
     pub user: Option<Arc<str>>,
+    /// Whether the client presented a verified certificate.
+    pub has_certificate: bool,
     /// Whether a follower opened it on behalf of a client.
     pub is_forwarded: bool,
     /// Where this node forwards its requests.
@@ -75,8 +77,12 @@ impl Guarded {
     }
 
     pub(in crate::edge) fn is_encrypted(&self) -> bool {
+        self.tls().is_some()
+    }
+
+    fn tls(&self) -> Option<&Accepted<BoxedIo>> {
         let any: &dyn Any = &*self.io;
-        any.is::<Accepted<BoxedIo>>()
+        any.downcast_ref()
     }
 }
 
@@ -147,6 +153,7 @@ impl Connected for Guarded {
         Connection {
             slot: Arc::clone(&self.slot),
             user: self.user.clone(),
+            has_certificate: self.tls().is_some_and(Accepted::has_certificate),
             is_forwarded: self.is_forwarded,
             upstream: Arc::default(),
         }

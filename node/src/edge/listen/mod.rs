@@ -60,7 +60,7 @@ pub fn incoming(listener: Box<dyn Listener>, slots: Slots) -> impl Stream<Item =
 
 /// The next connection that has a slot, however many fail or are one too many before it. It has to send
 /// `greeting_bytes` soon, or it is closed.
-pub async fn accept(listener: &mut Box<dyn Listener>, slots: &Slots, greeting_bytes: usize) -> Guarded {
+async fn accept(listener: &mut Box<dyn Listener>, slots: &Slots, greeting_bytes: usize) -> Guarded {
     loop {
         if let Some(io) = next(listener, slots).await
             && let Some(slot) = slots.take()
@@ -71,7 +71,7 @@ pub async fn accept(listener: &mut Box<dyn Listener>, slots: &Slots, greeting_by
 }
 
 /// A connection, or nothing after a while or a failure.
-async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo> {
+pub(super) async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo> {
     // A cancelled accept loses no connection: it takes one only when it returns.
     match tokio::time::timeout(SWEEP_INTERVAL, listener.accept()).await {
         Ok(Ok(io)) => return Some(io),

@@ -32,13 +32,13 @@ use crate::service::send_budget::SendBudget;
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A message that was begun has to be complete within this, and a second more for each
 /// [`BYTES_PER_SECOND_MIN`].
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// See [`MESSAGE_TIMEOUT`].
-const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
+pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
 /// A message waits this long for the budget.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages up to this length are short.
-const SHORT_BYTES_MAX: usize = 64 * 1024;
+pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// What half-sent short messages hold together, in bytes.
 const SHORT_BUDGET_BYTES: usize = 32 * 1024 * 1024;
 /// Budgets are counted in units of so many bytes.
@@ -75,6 +75,13 @@ impl HalfRead {
         let long = semaphore(bytes_max.max(message_bytes_max));
         let (short, told) = (semaphore(SHORT_BUDGET_BYTES), Arc::new(told));
         Self(Arc::new(Budgets { short, long, message_bytes_max, send_budget, told }))
+    }
+
+    /// Reserves memory for a request that is read whole. `None` if none became free in time.
+    pub async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let bytes = bytes.min(self.0.message_bytes_max);
+        let permit = Arc::clone(self.of(bytes)?).acquire_many_owned(units(bytes));
+        tokio::time::timeout(BUDGET_TIMEOUT, permit).await.ok()?.ok()
     }
 
     /// The budget that a message of this length is held against.

@@ -6,8 +6,8 @@
 //! file descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Context;
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ pub struct Slot {
     ending: Arc<Ending>,
     /// A message of it waits for its budget.
     waits: AtomicBool,
+    /// The slot that replaced this one.
+    moved: OnceLock<Arc<Slot>>,
 }
 
 /// That a message of a connection waits, until it is dropped.
@@ -85,6 +87,27 @@ impl Slots {
 
     /// A slot for a new connection; `None` if all are taken by connections that are in use.
     pub fn take(&self) -> Option<Arc<Slot>> {
+        self.take_for(Arc::default())
+    }
+
+    /// Moves a connection here from another port's slots. Returns its slot here; `None` as [`Self::take`].
+    pub fn adopt(&self, slot: &Arc<Slot>) -> Option<Arc<Slot>> {
+        if Arc::ptr_eq(&slot.shared, &self.0) {
+            return Some(Arc::clone(slot));
+        }
+        if slot.moved.get().is_none() {
+            let _ = slot.moved.set(self.take_for(Arc::clone(&slot.ending))?);
+            slot.release();
+        }
+        slot.moved.get().cloned()
+    }
+
+    /// Whether fewer than this part of the slots are taken: 1 for all, 2 for half.
+    pub fn is_below(&self, divisor: usize) -> bool {
+        self.0.table.lock().open.len() < self.0.max / divisor
+    }
+
+    fn take_for(&self, ending: Arc<Ending>) -> Option<Arc<Slot>> {
         let now = Instant::now();
         let mut table = self.0.table.lock();
         if table.open.len() >= self.0.max && !table.end_idle(now) {
@@ -92,10 +115,11 @@ impl Slots {
             return None;
         }
         table.last_id += 1;
-        let (id, ending) = (table.last_id, Arc::new(Ending::default()));
+        let id = table.last_id;
         table.open.insert(id, Open { ending: Arc::clone(&ending), calls: 0, idle_since: now });
         table.idle.insert((now, id));
-        Some(Arc::new(Slot { shared: Arc::clone(&self.0), id, ending, waits: AtomicBool::new(false) }))
+        let (waits, moved) = (AtomicBool::new(false), OnceLock::new());
+        Some(Arc::new(Slot { shared: Arc::clone(&self.0), id, ending, waits, moved }))
     }
 
     /// Who connects there, and how many do.
@@ -211,6 +235,12 @@ impl Drop for Call {
 
 impl Drop for Slot {
     fn drop(&mut self) {
+        self.release();
+    }
+}
+
+impl Slot {
+    fn release(&self) {
         let mut table = self.shared.table.lock();
         if let Some(open) = table.open.remove(&self.id) {
             table.idle.remove(&(open.idle_since, self.id));

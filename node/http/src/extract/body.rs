@@ -1,0 +1,121 @@
+//! Reads request bodies within limits of size, time and memory.
+
+use std::time::Duration;
+
+use axum::body::HttpBody as _;
+use axum::extract::{FromRequest, Request};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use quorate_node::http::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
+use quorate_node::service::reason::Reason;
+use quorate_terms::text;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+
+use crate::Node;
+use crate::problem::{Problem, Result};
+
+const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
+/// Holds the largest message in Base64.
+const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
+
+/// A body of at most `MAX` bytes, with its request's headers.
+pub struct RawBody<const MAX: usize> {
+    pub headers: HeaderMap,
+    pub bytes: Bytes,
+    _memory: Option<OwnedSemaphorePermit>,
+}
+
+/// The body of a request that publishes.
+pub type MessagesBody = RawBody<MESSAGES_BYTES_MAX>;
+
+impl<const MAX: usize> RawBody<MAX> {
+    /// The content type without its parameters, in lower case.
+    pub fn media_type(&self) -> String {
+        let value = self.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+    }
+}
+
+impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, node: &Node) -> Result<Self> {
+        let (head, body) = request.into_parts();
+        if head.headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
+            return Err(Problem::field("Content-Encoding", "is not supported; send the body uncompressed"));
+        }
+        let too_large = || {
+            Problem::field("body", format!("exceeds the limit of {MAX} bytes"))
+                .status(StatusCode::PAYLOAD_TOO_LARGE)
+        };
+        let reserve = async |bytes| {
+            let message = "this node's memory limit for partially received requests is reached";
+            node.reserve(bytes).await.ok_or_else(|| Problem::new(Reason::Overloaded, message))
+        };
+        let length = body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
+        if length.is_some_and(|length| length > MAX) {
+            return Err(too_large());
+        }
+        let mut reserved = length.unwrap_or(SHORT_BYTES_MAX);
+        let mut memory = if reserved > 0 { Some(reserve(reserved).await?) } else { None };
+        let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
+        let (mut chunks, begun) = (body.into_data_stream(), Instant::now());
+        loop {
+            // Only bytes that have arrived earn time, so a stalled sender is cut off early.
+            let deadline =
+                begun + MESSAGE_TIMEOUT + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            let Some(chunk) = timeout_at(deadline, chunks.next()).await.map_err(|_| too_slow(bytes.len()))?
+            else {
+                return Ok(Self { headers: head.headers, bytes: bytes.freeze(), _memory: memory });
+            };
+            let chunk =
+                chunk.map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
+            if bytes.len() + chunk.len() > MAX {
+                return Err(too_large());
+            }
+            if bytes.len() + chunk.len() > reserved {
+                (memory, reserved) = (Some(reserve(MAX).await?), MAX);
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+    }
+}
+
+fn too_slow(received: usize) -> Problem {
+    let message = format!("timed out reading the body after {received} bytes");
+    let problem = Problem::new(Reason::Overloaded, message).status(StatusCode::REQUEST_TIMEOUT);
+    problem.action("send smaller requests, or use a faster connection")
+}
+
+/// A JSON body, whatever its content type says: `curl -d` calls everything a form. No body means `{}`.
+pub struct JsonBody<T>(pub T);
+
+impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, node: &Node) -> Result<Self> {
+        parse_json(&RawBody::<SETTINGS_BYTES_MAX>::from_request(request, node).await?.bytes).map(Self)
+    }
+}
+
+/// Errors name the field.
+pub fn parse_json<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+    let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
+    let bytes = if bytes.trim_ascii().is_empty() { b"{}" } else { bytes };
+    let parse = || serde_json::Deserializer::from_slice(bytes);
+    // Tracking the path is slower, so it is left to a second pass.
+    serde_json::from_slice(bytes).map_err(|error| {
+        match serde_path_to_error::deserialize::<_, T>(&mut parse()) {
+            Err(tracked) if error.is_data() && tracked.path().iter().len() > 0 => {
+                Problem::field(&tracked.path().to_string(), error)
+            }
+            _ if error.is_data() => Problem::field("body", error),
+            _ => Problem::field("body", format!("is not valid JSON: {error}")),
+        }
+    })
+}

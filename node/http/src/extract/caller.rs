@@ -1,0 +1,79 @@
+//! Authenticates a request.
+
+use axum::extract::FromRequestParts;
+use axum::http::HeaderMap;
+use axum::http::header::{AUTHORIZATION, COOKIE};
+use axum::http::request::Parts;
+use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_node::http::{Connection, read_credentials};
+use quorate_node::service::access::credentials::{Credentials, Secret};
+use quorate_node::service::connections::{ConnectionId, Share};
+use quorate_node::service::{Context, Service};
+use serde::Serialize;
+
+use crate::Node;
+use crate::json::respond;
+use crate::problem::{Problem, Result};
+
+pub const SESSION_COOKIE: &str = "quorate_session";
+/// The cookie counts only with this header, which a page of another origin cannot send.
+const CSRF_HEADER: &str = "x-requested-with";
+
+/// An authenticated request in its namespace. It is extracted before the body is read.
+pub struct Caller {
+    pub node: Node,
+    pub context: Context,
+    pub credentials: Credentials,
+    connection: Option<ConnectionId>,
+}
+
+impl FromRequestParts<Node> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, node: &Node) -> Result<Self> {
+        let connection = parts.extensions.get::<Connection>();
+        let certificate = || Some(Credentials::Certificate(connection?.user.as_deref()?.into()));
+        let credentials = given(&parts.headers).or_else(certificate).unwrap_or_default();
+        let mut query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
+        let namespace = query.find(|(name, _)| name == "namespace").map(|(_, value)| value.into_owned());
+        // An unset shell variable must not select the default namespace.
+        if namespace.as_ref().is_some_and(String::is_empty) {
+            return Err(Problem::field("namespace", "must not be empty"));
+        }
+        let context = node.service.admit(&credentials, namespace.unwrap_or_default()).await?;
+        let connection = connection.map(|connection| connection.slot.id());
+        Ok(Self { node: node.clone(), context, credentials, connection })
+    }
+}
+
+impl Caller {
+    pub fn service(&self) -> &Service {
+        &self.node.service
+    }
+
+    /// Counts a waiting request against the connection quotas, while the result is held.
+    pub fn count_connection(&self) -> Result<Vec<Share>> {
+        let count = |connection| self.service().count_connection(&self.context, connection);
+        Ok(self.connection.map_or(Ok(Vec::new()), count)?)
+    }
+
+    /// A JSON response that may be large.
+    pub fn large(&self, value: &impl Serialize) -> Result<Response> {
+        respond::large_json(self.service(), value)
+    }
+}
+
+fn given(headers: &HeaderMap) -> Option<Credentials> {
+    if let Some(value) = headers.get(AUTHORIZATION) {
+        return Some(value.to_str().ok().and_then(read_credentials).unwrap_or(Credentials::Unreadable));
+    }
+    headers.get(CSRF_HEADER)?;
+    let cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let value = cookies
+        .filter_map(|cookie| cookie.trim_ascii().strip_prefix(SESSION_COOKIE.as_bytes())?.strip_prefix(b"="))
+        .next()?;
+    let token = URL_SAFE_NO_PAD.decode(value).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    Some(token.map_or(Credentials::Unreadable, |token| Credentials::Token(Secret::new(token))))
+}

@@ -1,0 +1,86 @@
+//! A message whose body is the request's body, and whose other fields are `Quorate-…` headers.
+
+use std::str::FromStr;
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use quorate_machine::message::{Header, Message};
+
+use super::conditions::{single, single_text};
+use crate::json::values::Time;
+use crate::problem::{Problem, Result};
+
+const PREFIX: &str = "quorate-";
+const FIELDS: [&str; 7] = ["key", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority"];
+
+/// For a raw body. `Quorate-Header-NAME` adds a message header.
+#[derive(utoipa::IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "only its description is used")]
+pub struct MessageHeaders {
+    /// The message's key.
+    #[param(rename = "Quorate-Key", nullable = false)]
+    key: Option<String>,
+    /// The message's id, for deduplication.
+    #[param(rename = "Quorate-Id", nullable = false)]
+    id: Option<String>,
+    /// The message's subject.
+    #[param(rename = "Quorate-Subject", nullable = false)]
+    subject: Option<String>,
+    /// Deliver it this much later.
+    #[param(rename = "Quorate-Delay-Ms", nullable = false)]
+    delay_ms: Option<u64>,
+    /// Deliver it at this time (RFC 3339).
+    #[param(rename = "Quorate-Deliver-At", nullable = false, format = DateTime)]
+    deliver_at: Option<String>,
+    /// It expires this long after it was due.
+    #[param(rename = "Quorate-Ttl-Ms", nullable = false)]
+    ttl_ms: Option<u64>,
+    /// 9 goes first.
+    #[param(rename = "Quorate-Priority", nullable = false, maximum = 9)]
+    priority: Option<u32>,
+}
+
+pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
+    let mut own = Vec::new();
+    for (name, value) in headers {
+        let Some(field) = name.as_str().strip_prefix(PREFIX).filter(|field| !FIELDS.contains(field)) else {
+            continue;
+        };
+        let Some(name) = field.strip_prefix("header-") else {
+            let known = "Key, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority and Header-NAME";
+            return Err(Problem::field(
+                name.as_str(),
+                format!("unknown header; Quorate- is followed by one of {known}"),
+            ));
+        };
+        own.push(Header { name: name.into(), value: Bytes::copy_from_slice(value.as_bytes()) });
+    }
+    // A proxy may reorder headers, which must not turn a repeated request into a different one.
+    own.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Message {
+        id: parsed(headers, "Quorate-Id")?.unwrap_or_default(),
+        key: single(headers, "Quorate-Key")?.map(Bytes::copy_from_slice).unwrap_or_default(),
+        subject: parsed(headers, "Quorate-Subject")?.unwrap_or_default(),
+        headers: own,
+        body,
+        content_type: parsed(headers, "Content-Type")?.unwrap_or_default(),
+        delay_ms: parsed(headers, "Quorate-Delay-Ms")?.unwrap_or(0),
+        deliver_at_ms: parsed(headers, "Quorate-Deliver-At")?.map_or(0, |Time(ms)| ms),
+        ttl_ms: parsed(headers, "Quorate-Ttl-Ms")?.unwrap_or(0),
+        priority: parsed(headers, "Quorate-Priority")?.unwrap_or(0),
+    })
+}
+
+/// Where the body describes the messages, such headers would be ignored.
+pub fn reject_headers(headers: &HeaderMap) -> Result<()> {
+    match headers.keys().find(|name| name.as_str().starts_with(PREFIX)) {
+        Some(name) => Err(Problem::field(name.as_str(), "applies only to a raw body")),
+        None => Ok(()),
+    }
+}
+
+fn parsed<T: FromStr<Err: std::fmt::Display>>(headers: &HeaderMap, name: &str) -> Result<Option<T>> {
+    let parse = |text: &str| text.parse().map_err(|error| Problem::field(name, error));
+    single_text(headers, name)?.map(parse).transpose()
+}

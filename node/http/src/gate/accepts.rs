@@ -1,0 +1,50 @@
+//! Rejects parameters, conditions and bodies that a route would ignore. `purge?dry_run=true` must not purge.
+
+use axum::body::HttpBody as _;
+use axum::extract::Request;
+use axum::http::Method;
+
+use crate::problem::{Problem, Result};
+
+/// Headers that change what a write does.
+const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Idempotency-Key"];
+
+/// What a route's description lists.
+pub struct Accepts {
+    pub query: Vec<String>,
+    pub headers: Vec<String>,
+    pub has_body: bool,
+}
+
+impl Accepts {
+    pub(super) fn check(&self, request: &Request) -> Result<()> {
+        let mut seen = Vec::new();
+        for (name, _) in form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()) {
+            if !self.query.iter().any(|known| *known == name) {
+                let known = if self.query.is_empty() { "none".into() } else { self.query.join(", ") };
+                return Err(Problem::field(
+                    &name,
+                    format!("unknown query parameter; this route has: {known}"),
+                ));
+            }
+            if seen.contains(&name) {
+                return Err(Problem::field(&name, "is given twice"));
+            }
+            seen.push(name);
+        }
+        if matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Ok(());
+        }
+        let is_ignored = |name: &&str| {
+            request.headers().contains_key(*name) && !self.headers.iter().any(|known| known == name)
+        };
+        if let Some(name) = CONDITIONS.into_iter().find(is_ignored) {
+            return Err(Problem::field(name, "is not supported by this route"));
+        }
+        // Some clients send `{}` with every request.
+        if !self.has_body && request.body().size_hint().upper().is_none_or(|bytes| bytes > 2) {
+            return Err(Problem::invalid("this route takes no body"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! What happens to every `/v1` request before its handler: access checks, connection limits, and forwarding
+//! to the leader.
+
+mod accepts;
+mod origin;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header::{
+    CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, EXPECT, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderValue, Method};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use quorate_node::http::{Connection, Forwarded, SHORT_BYTES_MAX};
+use quorate_node::service::reason::Reason;
+
+use crate::Node;
+use crate::problem::{Problem, Result};
+pub use accepts::Accepts;
+pub use origin::cors;
+
+/// Every node serves these itself, so they work without a leader.
+const LOCAL: [&str; 2] = ["/v1/cluster", "/v1/openapi.json"];
+
+#[derive(Clone)]
+pub struct Gate {
+    node: Node,
+    operations: Arc<BTreeMap<String, BTreeMap<String, Accepts>>>,
+}
+
+pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) -> Response {
+    let connection = request.extensions_mut().get_mut::<Connection>();
+    let Some(call) = connection.and_then(|connection| gate.node.begin_call(connection)) else {
+        let problem = Problem::new(Reason::Overloaded, "this node's limit of client connections is reached");
+        return ([(CONNECTION, "close")], problem).into_response();
+    };
+    let mut response = gate.serve(request, next).await.unwrap_or_else(Problem::into_response);
+    if let Some(reason) = response.extensions().get::<Reason>() {
+        gate.node.service.meters().refused_call(reason.name());
+    }
+    // Responses hold users' data, which no browser may run or keep.
+    let headers = response.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+    match response.body().size_hint().exact() {
+        Some(bytes) if bytes <= SHORT_BYTES_MAX as u64 => response,
+        _ => gate.node.end_call(response, call),
+    }
+}
+
+impl Gate {
+    pub fn new(node: Node, operations: BTreeMap<String, BTreeMap<String, Accepts>>) -> Self {
+        Self { node, operations: Arc::new(operations) }
+    }
+
+    async fn serve(&self, mut request: Request, next: Next) -> Result<Response> {
+        self.check_access(&request)?;
+        let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+        let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
+        let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
+        accepts.map_or(Ok(()), |accepts| accepts.check(&request))?;
+        if self.node.is_follower() && !LOCAL.contains(&path) {
+            // This node answers the expectation when it reads the body.
+            request.headers_mut().remove(EXPECT);
+            request = match Box::pin(self.node.forward(request)).await {
+                Forwarded::Answered(response) => return relay(response.map(Body::new)).await,
+                Forwarded::Kept(request) => request.map(Body::new),
+                Forwarded::Lost(lost) => return Err(lost.into()),
+            };
+        }
+        Ok(next.run(request).await)
+    }
+
+    /// The follower that forwarded a request has made these checks, with the client's own connection.
+    fn check_access(&self, request: &Request) -> Result<()> {
+        let connection = request.extensions().get::<Connection>();
+        if connection.is_some_and(|connection| connection.is_forwarded) {
+            return Ok(());
+        }
+        if self.node.needs_certificate && !connection.is_some_and(|connection| connection.has_certificate) {
+            let problem = Problem::new(Reason::Unauthenticated, "a client certificate is required");
+            return Err(problem.action("present a certificate that --tls-client-ca has signed"));
+        }
+        origin::check_host(&self.node, request.headers())?;
+        origin::check_origin(&self.node.settings.cors_origins, request.headers())
+    }
+}
+
+/// A short response is read whole, so that a leader that dies halfway gives a problem and not half a body.
+async fn relay(response: Response) -> Result<Response> {
+    let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    if length.is_none_or(|length: usize| length > SHORT_BYTES_MAX) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = axum::body::to_bytes(body, SHORT_BYTES_MAX).await.map_err(|_| quorate_node::http::Lost)?;
+    Ok(Response::from_parts(head, body.into()))
+}

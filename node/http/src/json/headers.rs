@@ -1,0 +1,109 @@
+//! Message headers in JSON, in the same form as the command line has them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use quorate_machine::message::Header;
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
+
+use super::bounded;
+
+const BASE64: &str = "_base64";
+/// More than a message may have; the exact limit is checked when it is published.
+pub const HEADERS_PARSED_MAX: usize = 96;
+
+/// Headers by name. Several with one name are an array. Values that are not UTF-8 are in Base64, under the
+/// name followed by `_base64`.
+#[derive(Clone, Default, ToSchema)]
+#[schema(value_type = BTreeMap<String, HeaderValues>)]
+pub struct Headers(pub Vec<Header>);
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum HeaderValues {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl Serialize for Headers {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        let mut by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for Header { name, value } in &self.0 {
+            // A name that has the suffix itself could not be told from an encoded one.
+            let (name, value) = match std::str::from_utf8(value) {
+                Ok(text) if !name.ends_with(BASE64) => (name.clone(), text.to_owned()),
+                _ => (format!("{name}{BASE64}"), STANDARD.encode(value)),
+            };
+            by_name.entry(name).or_default().push(value);
+        }
+        let values = |mut all: Vec<String>| match all.len() {
+            1 => HeaderValues::One(all.remove(0)),
+            _ => HeaderValues::Many(all),
+        };
+        output.collect_map(by_name.into_iter().map(|(name, all)| (name, values(all))))
+    }
+}
+
+impl<'de> Deserialize<'de> for Headers {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let mut headers = Vec::new();
+        for (name, Values(values)) in bounded::members::<_, _, HEADERS_PARSED_MAX>(input)? {
+            for value in values {
+                let (name, value) = match name.strip_suffix(BASE64) {
+                    Some(plain) => (plain, STANDARD.decode(value).map_err(D::Error::custom)?),
+                    None => (&*name, value.into_bytes()),
+                };
+                if headers.len() == HEADERS_PARSED_MAX {
+                    return Err(D::Error::custom("has too many values"));
+                }
+                headers.push(Header { name: name.into(), value: Bytes::from(value) });
+            }
+        }
+        Ok(Self(headers))
+    }
+}
+
+/// Parses [`HeaderValues`] without buffering the input, as an untagged enum would.
+struct Values(Vec<String>);
+
+impl<'de> Deserialize<'de> for Values {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_any(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Values {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string or an array of strings")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Self, E> {
+        Ok(Self(vec![text.to_owned()]))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, input: A) -> Result<Self, A::Error> {
+        bounded::list::<_, _, HEADERS_PARSED_MAX>(SeqAccessDeserializer::new(input)).map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_headers_survive_a_round_trip() {
+        let pairs: [(&str, &[u8]); 4] = [("a", b"1"), ("a", b"2"), ("b", b"\xff"), ("c_base64", b"text")];
+        let headers = pairs.map(|(name, value)| Header { name: name.into(), value: value.into() }).to_vec();
+        let text = serde_json::to_string(&Headers(headers.clone())).unwrap();
+        assert_eq!(text, r#"{"a":["1","2"],"b_base64":"/w==","c_base64_base64":"dGV4dA=="}"#);
+        assert_eq!(serde_json::from_str::<Headers>(&text).unwrap().0, headers);
+    }
+}

@@ -1,0 +1,105 @@
+//! Lease handles, and what becomes of a lease.
+
+use std::fmt;
+
+use quorate_machine::command;
+use quorate_node::service::settle::Range;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
+
+/// Names a lease: `QUEUE/SUBSCRIPTION:POSITION:TOKEN`, as `quorate transact --ack` takes it.
+#[derive(Clone)]
+pub struct Lease {
+    pub queue: String,
+    pub subscription: String,
+    pub position: u64,
+    pub token: u64,
+}
+
+impl Lease {
+    fn parse(text: &str) -> Option<Self> {
+        let (rest, token) = text.rsplit_once(':')?;
+        let (source, position) = rest.rsplit_once(':')?;
+        let (queue, subscription) = source.split_once('/').unwrap_or((source, "default"));
+        let (position, token) = (position.parse().ok()?, token.parse().ok()?);
+        Some(Self { queue: queue.into(), subscription: subscription.into(), position, token })
+    }
+}
+
+impl ToSchema for Lease {}
+
+impl PartialSchema for Lease {
+    fn schema() -> RefOr<Schema> {
+        let text =
+            ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[^:/]+(/[^:]+)?:[0-9]+:[0-9]+$"));
+        let description = "Names a lease, as `QUEUE/SUBSCRIPTION:POSITION:TOKEN`.";
+        text.description(Some(description)).examples(["orders/default:1:1"]).into()
+    }
+}
+
+impl fmt::Display for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}:{}:{}", self.queue, self.subscription, self.position, self.token)
+    }
+}
+
+impl Serialize for Lease {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        output.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Lease {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let expected = "expected the `lease` of a received message, such as orders/default:7:12";
+        Self::parse(&String::deserialize(input)?).ok_or_else(|| serde::de::Error::custom(expected))
+    }
+}
+
+/// `ack`: done. `retry`: failed, and counts an attempt. `release`: given back without counting one. `extend`:
+/// still being processed. `park`: set aside for an operator.
+#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    #[default]
+    Ack,
+    Retry,
+    Release,
+    Extend,
+    Park,
+}
+
+/// What becomes of one lease.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Settlement {
+    pub lease: Lease,
+    #[serde(default)]
+    outcome: Outcome,
+    /// With `retry` and `release`: when the message is ready again. With `extend`: the new length of the
+    /// lease.
+    delay_ms: Option<u64>,
+    /// With `retry` and `park`: why, in at most 256 bytes.
+    reason: Option<String>,
+}
+
+impl Settlement {
+    pub fn range(&self) -> Range {
+        let outcome = match self.outcome {
+            Outcome::Ack => command::Outcome::Ack,
+            Outcome::Retry => command::Outcome::Retry,
+            Outcome::Release => command::Outcome::Release,
+            Outcome::Extend => command::Outcome::Extend,
+            Outcome::Park => command::Outcome::Park,
+        };
+        Range {
+            first_position: self.lease.position,
+            count: 1,
+            first_token: self.lease.token,
+            outcome,
+            delay_ms: self.delay_ms.unwrap_or(0),
+            reason: self.reason.clone().unwrap_or_default(),
+        }
+    }
+}

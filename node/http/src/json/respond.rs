@@ -1,0 +1,34 @@
+//! Large responses count against the node's send budget until the client has read them.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use quorate_node::http::SHORT_BYTES_MAX;
+use quorate_node::service::Service;
+use quorate_node::service::reason::Reason;
+use serde::Serialize;
+
+use crate::problem::{Problem, Result};
+
+pub fn large_json(service: &Service, value: &impl Serialize) -> Result<Response> {
+    let bytes =
+        serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
+    large(service, "application/json", bytes.into())
+}
+
+pub fn large(service: &Service, content_type: &'static str, bytes: Bytes) -> Result<Response> {
+    let head = [(CONTENT_TYPE, content_type.to_owned()), (CONTENT_LENGTH, bytes.len().to_string())];
+    if bytes.len() <= SHORT_BYTES_MAX {
+        return Ok((head, bytes).into_response());
+    }
+    let permit = service.send_budget().try_acquire(bytes.len())?;
+    // In pieces, because the server takes the next one only when the client keeps up.
+    let pieces = (0..bytes.len()).step_by(SHORT_BYTES_MAX).map(move |from| {
+        let _held = &permit;
+        Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX)))
+    });
+    Ok((head, Body::from_stream(futures::stream::iter(pieces))).into_response())
+}

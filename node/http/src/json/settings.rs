@@ -1,0 +1,263 @@
+//! Queue and subscription settings in JSON. What a `GET` returns as `settings`, a `PUT` accepts.
+
+use quorate_machine::command::{self, Settings};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::headers::Headers;
+use super::values::{Start, unless_default};
+
+/// Declares an enum with the variants of the state machine's enum of the same name.
+macro_rules! choice {
+    ($(#[$doc:meta])* $name:ident { $($(#[$attr:meta])* $variant:ident),* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum $name { $($(#[$attr])* $variant),* }
+
+        impl $name {
+            fn number(given: Option<Self>) -> i32 {
+                given.map_or(0, |given| match given { $(Self::$variant => command::$name::$variant.into()),* })
+            }
+
+            pub fn of(stored: command::$name) -> Option<Self> {
+                match stored {
+                    command::$name::Unspecified => Option::None,
+                    $(command::$name::$variant => Some(Self::$variant)),*
+                }
+            }
+        }
+    };
+}
+
+choice! {
+    /// `none`: consumers compete. `key`: one consumer at a time for each key. `total`: one consumer at a
+    /// time.
+    Order { None, Key, Total }
+}
+
+choice! {
+    /// What becomes of an exhausted message. `park-key` and `block` also hold up the messages behind it.
+    OnExhausted { Park, #[serde(alias = "park_key")] ParkKey, Block, Discard }
+}
+
+choice! {
+    /// What happens to a publish that exceeds a limit.
+    OnFull { Reject, #[serde(alias = "drop_oldest")] DropOldest }
+}
+
+/// Messages that match everything that is given.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Filter {
+    /// A subject pattern: `*` matches one token, and a final `>` one or more.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    subject: String,
+    headers: Headers,
+}
+
+/// For each event, the queue that gets a copy.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Forward {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    exhausted: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    parked: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    expired: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    dropped: String,
+}
+
+/// When messages are removed from disk. 0 means no such bound.
+#[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Retain {
+    /// Keeps every message until all subscriptions are done with it, even beyond the bounds.
+    until_done: bool,
+    for_ms: u64,
+    bytes: u64,
+    count: u64,
+    /// Keeps the latest message of each key. Fixed when the queue is created.
+    latest_per_key: bool,
+}
+
+/// A subscription's settings as the state machine has them.
+pub type Delivery = (Settings, Option<command::Filter>, command::Forward);
+
+/// Declares a struct with a subscription's settings. `serde(flatten)` would accept unknown fields.
+macro_rules! with_delivery {
+    ($(#[$doc:meta])* struct $name:ident { $($own:tt)* }) => {
+        $(#[$doc])*
+        #[derive(Default, Serialize, Deserialize, ToSchema)]
+        #[serde(deny_unknown_fields)]
+        pub struct $name {
+            $($own)*
+            /// Fixed when the subscription is created. Default: `none`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            order: Option<Order>,
+            /// The length of a lease. Default: 30 seconds.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            lease_ms: Option<u64>,
+            /// The delay after the first failure; it doubles with each one. Default: 1 second.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            backoff_first_ms: Option<u64>,
+            /// The longest delay. Default: 60 seconds.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            backoff_last_ms: Option<u64>,
+            /// By how much a delay may be shorter. Default: 20.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            jitter_percent: Option<u32>,
+            /// A message that failed this often is exhausted. Default: no limit.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            max_attempts: Option<u32>,
+            /// Requires `max_attempts`. Default: `park`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            on_exhausted: Option<OnExhausted>,
+            /// A message is also exhausted if this many consumers in a row died with it. Default: 5.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            max_deaths: Option<u32>,
+            /// In order `key`: how many messages of one key may be leased at once. Default: 1.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            per_key_inflight: Option<u32>,
+            /// Acknowledges messages on delivery, which makes it at most once.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            auto_ack: Option<bool>,
+            /// The most messages that the subscription may have.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            max_lag: Option<u64>,
+            /// Requires `max_lag`. Default: `reject`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            on_lag: Option<OnFull>,
+            /// Which messages the subscription takes. Default: all.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            filter: Option<Filter>,
+            /// Queues that get a copy of what the subscription gives up on.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            forward: Option<Forward>,
+        }
+
+        impl $name {
+            pub fn delivery(&self) -> Delivery {
+                let settings = Settings {
+                    order: Order::number(self.order),
+                    lease_ms: self.lease_ms.unwrap_or(0),
+                    backoff_first_ms: self.backoff_first_ms.unwrap_or(0),
+                    backoff_last_ms: self.backoff_last_ms.unwrap_or(0),
+                    jitter_percent: self.jitter_percent,
+                    max_attempts: self.max_attempts.unwrap_or(0),
+                    on_exhausted: OnExhausted::number(self.on_exhausted),
+                    per_key_inflight: self.per_key_inflight.unwrap_or(0),
+                    auto_ack: self.auto_ack.unwrap_or(false),
+                    max_lag: self.max_lag.unwrap_or(0),
+                    on_lag: OnFull::number(self.on_lag),
+                    max_deaths: self.max_deaths.unwrap_or(0),
+                };
+                let filter = |Filter { subject, headers }| command::Filter { subject, headers: headers.0 };
+                let Forward { exhausted, parked, expired, dropped } = self.forward.clone().unwrap_or_default();
+                (settings, self.filter.clone().map(filter), command::Forward { exhausted, parked, expired, dropped })
+            }
+        }
+    };
+}
+
+with_delivery! {
+    /// A queue's settings. When it is created, also those of its subscription `default`.
+    struct QueueSettings {
+        /// Messages expire this long after they were due, unless they say otherwise.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl_ms: Option<u64>,
+        /// Whether messages may have a priority. Requires order `none`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        priorities: Option<bool>,
+        /// The most messages that any subscription may have.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        max_length: Option<u64>,
+        /// The same in bytes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        max_bytes: Option<u64>,
+        /// Requires one of the two limits. Default: `reject`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        on_full: Option<OnFull>,
+        /// Default: messages are kept until every subscription is done with them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        retain: Option<Retain>,
+        /// Subject patterns, such as `orders.>`, for routed publishes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        routes: Option<Vec<String>>,
+        /// Keeps this many bytes of events for tracing messages.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        trace_bytes: Option<u64>,
+    }
+}
+
+with_delivery! {
+    /// A subscription's settings.
+    struct SubscriptionSettings {
+        /// Where a new subscription begins. Default: `earliest`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub start: Option<Start>,
+    }
+}
+
+impl QueueSettings {
+    pub fn of(stored: &command::QueueSettings, routes: Vec<String>) -> Self {
+        let command::Retain { until_done, for_ms, bytes, count, latest_per_key } = stored.retain;
+        Self {
+            ttl_ms: unless_default(stored.ttl_ms),
+            priorities: Some(stored.priorities),
+            max_length: unless_default(stored.max_length),
+            max_bytes: unless_default(stored.max_bytes),
+            on_full: OnFull::of(stored.on_full()),
+            retain: Some(Retain { until_done, for_ms, bytes, count, latest_per_key }),
+            routes: Some(routes),
+            trace_bytes: unless_default(stored.trace_bytes),
+            ..Self::default()
+        }
+    }
+
+    /// The queue's own settings, and its routes.
+    pub fn queue(self) -> (command::QueueSettings, Vec<String>) {
+        let Retain { until_done, for_ms, bytes, count, latest_per_key } = self.retain.unwrap_or_default();
+        let settings = command::QueueSettings {
+            ttl_ms: self.ttl_ms.unwrap_or(0),
+            priorities: self.priorities.unwrap_or(false),
+            max_length: self.max_length.unwrap_or(0),
+            max_bytes: self.max_bytes.unwrap_or(0),
+            on_full: OnFull::number(self.on_full),
+            retain: command::Retain { until_done, for_ms, bytes, count, latest_per_key },
+            trace_bytes: self.trace_bytes.unwrap_or(0),
+        };
+        (settings, self.routes.unwrap_or_default())
+    }
+}
+
+impl SubscriptionSettings {
+    pub fn of((stored, filter, forward): Delivery) -> Self {
+        let forward =
+            unless_default(forward).map(|command::Forward { exhausted, parked, expired, dropped }| Forward {
+                exhausted,
+                parked,
+                expired,
+                dropped,
+            });
+        Self {
+            start: None,
+            order: Order::of(stored.order()),
+            lease_ms: Some(stored.lease_ms),
+            backoff_first_ms: Some(stored.backoff_first_ms),
+            backoff_last_ms: Some(stored.backoff_last_ms),
+            jitter_percent: stored.jitter_percent,
+            max_attempts: unless_default(stored.max_attempts),
+            on_exhausted: OnExhausted::of(stored.on_exhausted()),
+            max_deaths: Some(stored.max_deaths),
+            per_key_inflight: unless_default(stored.per_key_inflight),
+            auto_ack: Some(stored.auto_ack),
+            max_lag: unless_default(stored.max_lag),
+            on_lag: OnFull::of(stored.on_lag()),
+            filter: filter.map(|filter| Filter { subject: filter.subject, headers: Headers(filter.headers) }),
+            forward,
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The HTTP/JSON API under `/v1`, and the web console at `/`.
+//!
+//! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in
+//! [`routes`] then takes it apart with [`extract`], calls the node's service layer, and answers with the
+//! types in [`json`] or a [`problem`]. The OpenAPI description is generated from the handlers.
+
+mod console;
+mod extract;
+mod gate;
+mod json;
+mod openapi;
+mod problem;
+mod routes;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
+use quorate_node::http::Port;
+
+use gate::Gate;
+use problem::Problem;
+
+/// The state of every handler.
+type Node = Arc<Port>;
+
+/// All routes, for [`quorate_node::Components::http_api`].
+pub fn routes(port: Port) -> Router {
+    let node = Arc::new(port);
+    let gate = Gate::new(node.clone(), openapi::operations());
+    let wrong_method = async || {
+        Problem::invalid("this route does not support the method").status(StatusCode::METHOD_NOT_ALLOWED)
+    };
+    let not_found = async || {
+        let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
+        problem.action("see /v1/openapi.json for the routes")
+    };
+    let api = Router::from(routes::all())
+        .route_layer(from_fn_with_state(gate, gate::pass))
+        .method_not_allowed_fallback(wrong_method);
+    let api = match gate::cors(&node.settings.cors_origins) {
+        Some(cors) => api.layer(cors),
+        None => api,
+    };
+    api.merge(console::routes()).fallback(not_found).with_state(node)
+}

@@ -1,0 +1,158 @@
+//! Completes the generated OpenAPI description with what all routes share, and tells the gate what each route
+//! accepts.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+
+use crate::gate::Accepts;
+use crate::problem::{MEDIA_TYPE, ProblemBody};
+
+/// Schemas that no handler's body refers to.
+#[derive(OpenApi)]
+#[openapi(components(schemas(ProblemBody)))]
+pub struct Base;
+
+/// Routes that do not belong to a namespace.
+const GLOBAL: [&str; 6] =
+    ["/v1/cluster", "/v1/audit", "/v1/users", "/v1/session", "/v1/namespaces", "/v1/openapi.json"];
+
+const ERRORS: [(&str, &str); 13] = [
+    ("400", "The request is invalid."),
+    ("401", "Credentials are missing or invalid."),
+    ("403", "The user lacks a permission, or the request comes from another web site."),
+    ("404", "Something that the request names does not exist."),
+    ("408", "The body did not arrive in time."),
+    ("409", "The request conflicts with the current state, or a limit is reached."),
+    ("412", "A precondition does not hold."),
+    ("413", "The body is too large."),
+    ("422", "The Idempotency-Key cannot be used for this request."),
+    ("429", "A rate or memory limit is reached. Nothing happened."),
+    ("503", "There is no leader at the moment. Nothing happened."),
+    ("504", "The leader changed, and the request may or may not have taken effect."),
+    ("507", "Disk space is low. Nothing happened."),
+];
+
+/// The description as `/v1/openapi.json` serves it.
+pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+    let mut document = completed();
+    if let Some(paths) = document["paths"].as_object_mut() {
+        // OpenAPI has no syntax for a parameter that spans segments.
+        *paths =
+            std::mem::take(paths).into_iter().map(|(path, item)| (path.replace('*', ""), item)).collect();
+    }
+    format!("{document:#}\n")
+});
+
+/// What each route accepts, by its path as axum matches it and its method in lower case.
+pub fn operations() -> BTreeMap<String, BTreeMap<String, Accepts>> {
+    let accepts = |operation: &Value| {
+        let names = |place: &str| {
+            let all = operation["parameters"].as_array().into_iter().flatten();
+            all.filter(|one| one["in"] == place)
+                .filter_map(|one| one["name"].as_str().map(str::to_owned))
+                .collect()
+        };
+        Accepts {
+            query: names("query"),
+            headers: names("header"),
+            has_body: operation["requestBody"].is_object(),
+        }
+    };
+    let members = |object: &Value| object.as_object().cloned().into_iter().flatten();
+    let methods =
+        |item: Value| members(&item).map(|(method, operation)| (method, accepts(&operation))).collect();
+    members(&completed()["paths"]).map(|(path, item)| (path, methods(item))).collect()
+}
+
+fn completed() -> Value {
+    let mut document = json!(crate::routes::all().into_openapi());
+    document["info"] = json!({
+        "title": "Quorate HTTP API",
+        "version": "1",
+        "description": "Every node answers every request. Durations are milliseconds, and times are RFC 3339. \
+                        Bytes that are not UTF-8 appear in a field whose name ends in `_base64`.",
+        "license": { "name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE") },
+    });
+    document["security"] = json!([{ "token": [] }, { "password": [] }, {}]);
+    document["components"]["securitySchemes"] = json!({
+        "token": { "type": "http", "scheme": "bearer" },
+        "password": { "type": "http", "scheme": "basic" },
+    });
+    for (status, description) in ERRORS {
+        let content = json!({ MEDIA_TYPE: { "schema": { "$ref": "#/components/schemas/Problem" } } });
+        document["components"]["responses"][status] =
+            json!({ "description": description, "content": content });
+    }
+    for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
+        for (method, operation) in item.as_object_mut().into_iter().flatten() {
+            add_parameters(path, operation);
+            add_errors(method, operation);
+        }
+    }
+    document
+}
+
+fn add_parameters(path: &str, operation: &mut Value) {
+    let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    let in_path = names.map(|name| {
+        let schema = match name {
+            "position" => json!({ "type": "integer", "format": "int64", "minimum": 1 }),
+            _ => json!({ "type": "string", "minLength": 1 }),
+        };
+        json!({ "name": name.trim_start_matches('*'), "in": "path", "required": true, "schema": schema })
+    });
+    let own = operation["parameters"].as_array().cloned().unwrap_or_default();
+    let namespace = (!GLOBAL.iter().any(|global| path.starts_with(global))).then(|| {
+        let schema = json!({ "type": "string", "default": "default" });
+        json!({ "name": "namespace", "in": "query", "description": "The namespace.", "schema": schema })
+    });
+    operation["parameters"] = in_path.chain(own).chain(namespace).collect();
+}
+
+fn add_errors(method: &str, operation: &mut Value) {
+    let has_body = operation["requestBody"].is_object();
+    for (status, _) in ERRORS {
+        let applies = match status {
+            "408" | "413" => has_body,
+            "412" | "422" | "507" => method != "get",
+            _ => true,
+        };
+        if applies {
+            operation["responses"][status] = json!({ "$ref": format!("#/components/responses/{status}") });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The console's types are generated from the file.
+    #[test]
+    fn the_committed_description_is_current() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
+        if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
+            std::fs::write(path, &*DOCUMENT).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).unwrap() == *DOCUMENT,
+            "run this test with QUORATE_GOLDEN=write"
+        );
+    }
+
+    #[test]
+    fn every_reference_resolves_and_every_operation_has_its_own_id() {
+        let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
+        let values =
+            |key: &'static str| DOCUMENT.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());
+        for target in values("\"$ref\": \"#") {
+            assert!(document.pointer(target).is_some(), "{target}");
+        }
+        let ids: Vec<&str> = values("\"operationId\": \"").collect();
+        assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len());
+        assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
+    }
+}

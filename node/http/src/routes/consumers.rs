@@ -1,0 +1,127 @@
+//! Lists consumer and producer sessions.
+
+use axum::response::Response;
+use quorate_machine::read::{ConsumerInfo, ProducerInfo, QueueSummary};
+use quorate_node::service::error::QueryError;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::subscriptions::Source;
+use crate::extract::{After, Caller, Path, Query};
+use crate::json::values::Time;
+use crate::problem::Result;
+
+pub fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(list_consumers))
+        .routes(routes!(subscription_consumers))
+        .routes(routes!(list_producers))
+}
+
+/// A page ends with the queue that reaches this many consumers.
+const CONSUMERS_PER_PAGE: u32 = 500;
+
+#[derive(Serialize, ToSchema)]
+struct Consumer {
+    queue: String,
+    subscription: String,
+    /// The name that the consumer gave itself.
+    name: String,
+    /// False while its stream is lost.
+    connected: bool,
+    /// How many messages it holds.
+    leased: u64,
+    leased_bytes: u64,
+    /// How many it may hold. An HTTP receive has 0 once it has been answered.
+    credit: u32,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Consumers {
+    consumers: Vec<Consumer>,
+    /// If there may be more, the queue to pass as `after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Consumer>, QueryError> {
+    let shown = |one: ConsumerInfo| Consumer {
+        queue: queue.into(),
+        subscription: subscription.into(),
+        name: one.label,
+        connected: !one.is_away,
+        leased: one.outstanding,
+        leased_bytes: one.outstanding_bytes,
+        credit: one.credit,
+    };
+    let (found, _) = caller.service().consumers(&caller.context, queue, subscription).await?;
+    Ok(found.into_iter().map(shown).collect())
+}
+
+/// List a namespace's consumers
+#[utoipa::path(get, path = "/v1/consumers", tag = "subscriptions", params(After),
+    responses((status = OK, description = "By queue.", body = Consumers)))]
+async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
+    let (mut sources, mut count, mut next) = (Vec::new(), 0, None);
+    let add = |QueueSummary { name, subs }| {
+        for sub in subs.into_iter().filter(|sub| sub.stat.consumers > 0) {
+            count += sub.stat.consumers;
+            sources.push((name.clone(), sub.name));
+        }
+        next = (count >= CONSUMERS_PER_PAGE).then_some(name);
+        next.is_none()
+    };
+    caller.service().summaries(&caller.context, &after.unwrap_or_default(), add).await?;
+    let mut consumers = Vec::new();
+    for found in futures::future::join_all(sources.iter().map(|(queue, sub)| of(&caller, queue, sub))).await {
+        match found {
+            Err(QueryError::Refused(_)) => {} // deleted meanwhile
+            found => consumers.extend(found?),
+        }
+    }
+    caller.large(&Consumers { consumers, next })
+}
+
+/// List a subscription's consumers
+#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/consumers", tag = "subscriptions",
+    responses((status = OK, description = "In the order in which they attached.", body = Consumers)))]
+async fn subscription_consumers(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
+    caller.large(&Consumers { consumers: of(&caller, &queue, &subscription).await?, next: None })
+}
+
+#[derive(Serialize, ToSchema)]
+struct Producer {
+    name: String,
+    /// How often the session was opened.
+    epoch: u64,
+    /// The sequence number of its last message.
+    last_seq: u64,
+    used_at: Time,
+    /// How long it is remembered without use.
+    ttl_ms: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Producers {
+    producers: Vec<Producer>,
+    /// Whether there are more after the last one.
+    more: bool,
+}
+
+/// List a namespace's producer sessions
+#[utoipa::path(get, path = "/v1/producers", tag = "messages", params(After),
+    responses((status = OK, description = "Sorted by name.", body = Producers)))]
+async fn list_producers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
+    let ((found, more), _) =
+        caller.service().producers(&caller.context, &after.unwrap_or_default(), 0).await?;
+    let shown = |ProducerInfo { name, epoch, last_seq, used_at_ms, ttl_ms, .. }| Producer {
+        name,
+        epoch,
+        last_seq,
+        used_at: Time(used_at_ms),
+        ttl_ms,
+    };
+    caller.large(&Producers { producers: found.into_iter().map(shown).collect(), more })
+}

@@ -1,0 +1,135 @@
+//! Explains why a subscription is not delivering messages.
+
+use axum::response::Response;
+use quorate_machine::read::Obstacle as Found;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::subscriptions::Source;
+use crate::extract::{Caller, Path};
+use crate::json::values::{Time, key_out, unless_default};
+use crate::problem::Result;
+
+pub fn routes() -> Routes {
+    Routes::new().routes(routes!(explain))
+}
+
+/// - `paused`: the subscription is paused.
+/// - `no_consumer`: no consumer is attached.
+/// - `away`: `consumer` is disconnected and holds `count` messages.
+/// - `active`: in order `total`, `consumer` holds `count` messages and gets no more until it settles some.
+/// - `no_credit`: all `count` consumers hold as many messages as they asked for.
+/// - `empty`: every message is done.
+/// - `looking`: `count` positions are not scanned yet, because the subscription is new or was moved.
+/// - `delayed`: `count` messages are not due yet.
+/// - `alone`: consumers died with the message at `position`, so it waits for an idle consumer.
+/// - `retrying`: the message at `position` is retried at `until`, and `count` wait behind it.
+/// - `blocked`: the message at `position` is parked, and `count` wait behind it.
+/// - `key_parked`: `key` is parked, with `count` messages.
+/// - `held`: `consumer` holds the message at `position`, and `count` of its key wait behind it.
+/// - `failed`: `count` messages wait for a retry.
+/// - `parked`: `count` messages are parked, and nothing waits for them.
+/// - `leased`: consumers hold `count` messages, among them the one at `position`.
+#[derive(Clone, Copy, Default, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum ObstacleKind {
+    Paused,
+    NoConsumer,
+    Away,
+    Active,
+    NoCredit,
+    #[default]
+    Empty,
+    Looking,
+    Delayed,
+    Alone,
+    Retrying,
+    Blocked,
+    KeyParked,
+    Held,
+    Failed,
+    Parked,
+    Leased,
+}
+
+#[derive(Default, Serialize, ToSchema)]
+struct Obstacle {
+    kind: ObstacleKind,
+    count: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<Time>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Explanation {
+    /// The most serious first. None: messages are being delivered.
+    obstacles: Vec<Obstacle>,
+}
+
+impl Obstacle {
+    fn at(self, position: u64, key: &[u8], until_ms: u64) -> Self {
+        let (key, key_base64) = key_out(key);
+        Self {
+            position: unless_default(position),
+            key,
+            key_base64,
+            until: Time::unless_zero(until_ms),
+            ..self
+        }
+    }
+
+    fn by(self, consumer: String) -> Self {
+        Self { consumer: unless_default(consumer), ..self }
+    }
+}
+
+fn obstacle(found: Found) -> Obstacle {
+    use ObstacleKind as Kind;
+    let of = |kind, count| Obstacle { kind, count, ..Obstacle::default() };
+    match found {
+        Found::Paused { since_ms } => Obstacle { since: Time::unless_zero(since_ms), ..of(Kind::Paused, 0) },
+        Found::NoConsumer { since_ms } => {
+            Obstacle { since: Time::unless_zero(since_ms), ..of(Kind::NoConsumer, 0) }
+        }
+        Found::Away { consumer, messages } => of(Kind::Away, messages).by(consumer),
+        Found::Active { consumer, messages } => of(Kind::Active, messages).by(consumer),
+        Found::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
+        Found::Empty => of(Kind::Empty, 0),
+        Found::Looking { positions } => of(Kind::Looking, positions),
+        Found::Delayed { messages } => of(Kind::Delayed, messages),
+        Found::Alone { position, messages } => of(Kind::Alone, messages).at(position, &[], 0),
+        Found::Retrying { position, key, until_ms, behind } => {
+            of(Kind::Retrying, behind).at(position, &key, until_ms)
+        }
+        Found::Blocked { position, key, behind } => of(Kind::Blocked, behind).at(position, &key, 0),
+        Found::KeyParked { key, messages } => of(Kind::KeyParked, messages).at(0, &key, 0),
+        Found::Held { key, position, consumer, until_ms, behind } => {
+            of(Kind::Held, behind).at(position, &key, until_ms).by(consumer)
+        }
+        Found::Failed { messages } => of(Kind::Failed, messages),
+        Found::Parked { messages } => of(Kind::Parked, messages),
+        Found::Leased { messages, consumer, position, until_ms } => {
+            of(Kind::Leased, messages).at(position, &[], until_ms).by(consumer)
+        }
+    }
+}
+
+/// Explain why a subscription is not delivering
+#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
+    responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation)))]
+async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
+    let (found, _) = caller.service().explain(&caller.context, &queue, &subscription).await?;
+    caller.large(&Explanation { obstacles: found.into_iter().map(obstacle).collect() })
+}

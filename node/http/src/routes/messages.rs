@@ -1,0 +1,358 @@
+//! Searches messages by their delivery state, and shows, traces, reschedules and cancels single ones.
+
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_DISPOSITION;
+use axum::response::{IntoResponse, Response};
+use quorate_machine::command::{Filter, Reschedule, Selector};
+use quorate_machine::message;
+use quorate_machine::read::{self, Peeked, TraceEvent};
+use quorate_machine::reply::Refusal;
+use quorate_node::service::error::QueryError;
+use quorate_node::service::search::Search;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::publish::Raw;
+use super::subscriptions::Source;
+use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::json::lease::Lease;
+use crate::json::message::{Message, decode, shorten};
+use crate::json::respond;
+use crate::json::values::{Start, Time, bytes_in, kebab_case, unless_default};
+use crate::problem::Result;
+
+pub fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(search))
+        .routes(routes!(show_message, reschedule, cancel))
+        .routes(routes!(download_body))
+        .routes(routes!(trace))
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum State {
+    Ready,
+    Leased,
+    Delayed,
+    Retrying,
+    Parked,
+    Done,
+}
+
+/// `open` is every state but `done`.
+#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum States {
+    #[default]
+    Open,
+    Any,
+    Ready,
+    Leased,
+    Delayed,
+    Retrying,
+    Parked,
+    Done,
+}
+
+impl States {
+    fn each(self) -> Vec<read::State> {
+        use read::State::{Delayed, Done, Leased, Parked, Ready, Retrying};
+        match self {
+            Self::Open => vec![Ready, Leased, Delayed, Retrying, Parked],
+            Self::Any => Vec::new(),
+            Self::Ready => vec![Ready],
+            Self::Leased => vec![Leased],
+            Self::Delayed => vec![Delayed],
+            Self::Retrying => vec![Retrying],
+            Self::Parked => vec![Parked],
+            Self::Done => vec![Done],
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct Failure {
+    at: Time,
+    attempt: u32,
+    reason: String,
+}
+
+/// Where a message stands in one subscription.
+#[derive(Serialize, ToSchema)]
+struct Progress {
+    subscription: String,
+    state: State,
+    /// Its failures so far, plus one. 0 if it is done.
+    attempt: u32,
+    /// It is parked only because an earlier message of its key is.
+    with_key: bool,
+    /// Who holds it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<Lease>,
+    /// When it is due, when it is retried, or when its lease ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<Time>,
+    /// Its last eight failures that had a reason, oldest first.
+    failures: Vec<Failure>,
+}
+
+fn progress(search: &Search, peeked: Peeked) -> Progress {
+    let (queue, subscription) = (search.queue.clone(), search.subscription.clone());
+    let lease = Lease { queue, subscription, position: peeked.position, token: peeked.token };
+    let failures = peeked.failures.into_iter();
+    Progress {
+        subscription: search.subscription.clone(),
+        state: match peeked.state {
+            read::State::Ready => State::Ready,
+            read::State::Leased => State::Leased,
+            read::State::Delayed => State::Delayed,
+            read::State::Retrying => State::Retrying,
+            read::State::Parked => State::Parked,
+            read::State::Done => State::Done,
+        },
+        attempt: peeked.attempt,
+        with_key: peeked.with_key,
+        consumer: unless_default(peeked.consumer),
+        lease: (peeked.token != 0).then_some(lease),
+        due_at: Time::unless_zero(peeked.due_at_ms),
+        failures: failures
+            .map(|it| Failure { at: Time(it.time_ms), attempt: it.attempt, reason: it.reason })
+            .collect(),
+    }
+}
+
+/// A message whose body may be cut short.
+#[derive(Serialize, ToSchema)]
+struct Excerpt {
+    #[serde(flatten)]
+    message: Message,
+    /// The size of the whole body.
+    body_bytes: usize,
+    /// Whether `max_body_bytes` cut the body short.
+    truncated: bool,
+}
+
+fn excerpt((position, published_at_ms): (u64, u64), message: message::Message, body_bytes: usize) -> Excerpt {
+    let truncated = message.body.len() < body_bytes;
+    Excerpt { message: Message::new(position, published_at_ms, message), body_bytes, truncated }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SearchQuery {
+    /// Default: `open`, which is every state but `done`.
+    #[param(inline)]
+    state: Option<States>,
+    /// From this position on.
+    from: Option<u64>,
+    /// The most messages. Default: 20.
+    #[param(minimum = 1, maximum = 1000)]
+    count: Option<u32>,
+    /// Only messages of this key.
+    key: Option<String>,
+    key_base64: Option<String>,
+    /// Only messages whose subject matches this pattern.
+    subject: Option<String>,
+    /// Only messages whose body contains this text.
+    contains: Option<String>,
+    /// Only messages whose last failure has this reason; empty for those without one.
+    reason: Option<String>,
+    /// Cuts bodies to this size.
+    max_body_bytes: Option<usize>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct FoundMessage {
+    #[serde(flatten)]
+    message: Excerpt,
+    #[serde(flatten)]
+    progress: Progress,
+}
+
+#[derive(Serialize, ToSchema)]
+struct FoundMessages {
+    /// By position.
+    messages: Vec<FoundMessage>,
+    /// Absent at the end of the queue. Otherwise pass it as `from`, even if this page is empty: one request
+    /// scans at most 20,000 messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// Search a subscription's messages
+///
+/// Leases nothing.
+#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/messages", tag = "messages",
+    params(SearchQuery), responses((status = OK, description = "A page.", body = FoundMessages)))]
+async fn search(
+    caller: Caller,
+    Path((queue, subscription)): Source,
+    Query(query): Query<SearchQuery>,
+) -> Result<Response> {
+    let selector = Selector {
+        from_position: query.from.unwrap_or(0),
+        to_position: 0,
+        key: bytes_in("key", query.key, query.key_base64)?,
+        filter: query.subject.map(|subject| Filter { subject, headers: Vec::new() }),
+    };
+    let (states, contains) = (query.state.unwrap_or_default().each(), query.contains.unwrap_or_default());
+    let search = Search { queue, subscription, states, selector, reason: query.reason, contains, resume: 0 };
+    let mut sizes = Vec::new();
+    let cut = |message: &mut message::Message| {
+        sizes.push(message.body.len());
+        shorten(&mut message.body, query.max_body_bytes.unwrap_or(usize::MAX));
+    };
+    let found = caller.service().search(&caller.context, &search, query.count.unwrap_or(0), cut).await?;
+    let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
+        message: excerpt((peeked.position, peeked.published_at_ms), message, size),
+        progress: progress(&search, peeked),
+    };
+    let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
+    caller.large(&FoundMessages { messages, next: unless_default(found.next) })
+}
+
+/// The queue and the position in a route.
+type Place = Path<(String, u64)>;
+
+async fn stored(caller: &Caller, queue: &str, position: u64) -> Result<read::Stored> {
+    match caller.service().read_page(&caller.context, queue, &Start::position(position).0, 1).await {
+        Err(QueryError::Refused(Refusal::OutOfRange { .. })) => None,
+        page => page?.messages.pop().filter(|stored| stored.position == position),
+    }
+    .ok_or_else(|| Refusal::UnknownMessage(position).into())
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct BodyLimit {
+    /// Cuts the body to this size.
+    max_body_bytes: Option<usize>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessageDetail {
+    #[serde(flatten)]
+    message: Excerpt,
+    /// Its state in each subscription that has seen it.
+    subscriptions: Vec<Progress>,
+}
+
+/// Show a message
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", params(BodyLimit),
+    responses((status = OK, description = "The message.", body = MessageDetail)))]
+async fn show_message(
+    caller: Caller,
+    Path((queue, position)): Place,
+    Query(limit): Query<BodyLimit>,
+) -> Result<Response> {
+    let stored = stored(&caller, &queue, position).await?;
+    let mut subscriptions = Vec::new();
+    for sub in caller.service().subs(&caller.context, &queue).await?.0 {
+        let selector = Selector { from_position: position, to_position: position, ..Selector::default() };
+        let search = Search { queue: queue.clone(), subscription: sub.name, selector, ..Search::default() };
+        let found = caller.service().search(&caller.context, &search, 1, |it| it.body.clear()).await?;
+        subscriptions.extend(found.messages.into_iter().map(|(peeked, _)| progress(&search, peeked)));
+    }
+    let mut message = decode(stored.message)?;
+    let body_bytes = message.body.len();
+    shorten(&mut message.body, limit.max_body_bytes.unwrap_or(usize::MAX));
+    let message = excerpt((position, stored.published_at_ms), message, body_bytes);
+    caller.large(&MessageDetail { message, subscriptions })
+}
+
+/// Download a message's body
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/body", tag = "messages",
+    responses((status = OK, description = "The bytes.", body = Raw, content_type = "application/octet-stream")))]
+async fn download_body(caller: Caller, Path((queue, position)): Place) -> Result<impl IntoResponse> {
+    let body = decode(stored(&caller, &queue, position).await?.message)?.body;
+    // Never the publisher's content type, which could make a browser run the body.
+    Ok((
+        [(CONTENT_DISPOSITION, "attachment")],
+        respond::large(caller.service(), "application/octet-stream", body)?,
+    ))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewTime {
+    /// A time in the past makes the message due at once.
+    deliver_at: Time,
+}
+
+/// Reschedule a delayed message
+#[utoipa::path(patch, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", request_body = NewTime,
+    responses((status = NO_CONTENT, description = "Rescheduled in every subscription.")))]
+async fn reschedule(caller: Caller, place: Place, JsonBody(given): JsonBody<NewTime>) -> Result<StatusCode> {
+    set_due(caller, place, given.deliver_at.0).await
+}
+
+/// Cancel a delayed message
+#[utoipa::path(delete, path = "/v1/queues/{queue}/messages/{position}", tag = "messages",
+    responses((status = NO_CONTENT, description = "Cancelled in every subscription.")))]
+async fn cancel(caller: Caller, place: Place) -> Result<StatusCode> {
+    set_due(caller, place, 0).await
+}
+
+async fn set_due(caller: Caller, Path((queue, position)): Place, deliver_at_ms: u64) -> Result<StatusCode> {
+    let command = Reschedule { queue, position, deliver_at_ms, ..Reschedule::default() };
+    caller.service().reschedule(&caller.context, command).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct TraceQuery {
+    /// The `next` of the previous page.
+    from: Option<u64>,
+}
+
+/// Something that happened to a message. Texts that do not apply are empty.
+#[derive(Serialize, ToSchema)]
+struct MessageEvent {
+    at: Time,
+    /// Such as `published`, `leased`, `failed` or `acknowledged`.
+    event: String,
+    subscription: String,
+    attempt: u32,
+    /// The consumer, or the producer session.
+    name: String,
+    user: String,
+    reason: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessageTrace {
+    events: Vec<MessageEvent>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// Show what happened to a message
+///
+/// Requires the queue's `trace_bytes`.
+#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/trace", tag = "messages", params(TraceQuery),
+    responses((status = OK, description = "Oldest first.", body = MessageTrace)))]
+async fn trace(
+    caller: Caller,
+    Path((queue, position)): Place,
+    Query(query): Query<TraceQuery>,
+) -> Result<Response> {
+    let (found, _) =
+        caller.service().trace(&caller.context, &queue, position, query.from.unwrap_or(0)).await?;
+    let shown = |TraceEvent { time_ms, kind, subscription, attempt, name, user, reason, .. }| MessageEvent {
+        at: Time(time_ms),
+        event: kebab_case(kind),
+        subscription,
+        attempt,
+        name,
+        user,
+        reason,
+    };
+    let events = found.events.into_iter().map(shown).collect();
+    caller.large(&MessageTrace { events, next: unless_default(found.next) })
+}

@@ -1,0 +1,98 @@
+//! Namespaces and their quotas.
+
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use quorate_machine::command;
+use quorate_machine::read::NamespaceInfo;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Routes;
+use crate::extract::conditions::{IfMatch, if_match};
+use crate::extract::{After, Caller, JsonBody, Path, Query};
+use crate::problem::Result;
+
+pub fn routes() -> Routes {
+    Routes::new().routes(routes!(list_namespaces)).routes(routes!(put_namespace, delete_namespace))
+}
+
+/// 0 means no quota.
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+struct Quotas {
+    queues: u64,
+    subscriptions: u64,
+    consumers: u64,
+    bytes: u64,
+    messages_per_second: u64,
+    connections: u64,
+}
+
+/// A namespace and what it holds.
+#[derive(Serialize, ToSchema)]
+struct Namespace {
+    name: String,
+    /// Grows with every change of the quotas.
+    revision: u64,
+    quotas: Quotas,
+    queues: u64,
+    subscriptions: u64,
+    consumers: u64,
+    producers: u64,
+    /// Keys in its key-value store, and idempotency keys.
+    keys: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Namespaces {
+    namespaces: Vec<Namespace>,
+    /// Whether there are more after the last one.
+    more: bool,
+}
+
+fn shown(info: NamespaceInfo) -> Namespace {
+    let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } =
+        info.quotas;
+    let quotas = Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections };
+    let NamespaceInfo { name, revision, queues, subscriptions, consumers, producers, keys, bytes, .. } = info;
+    Namespace { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes }
+}
+
+/// List namespaces
+#[utoipa::path(get, path = "/v1/namespaces", tag = "namespaces", params(After),
+    responses((status = OK, description = "Those in which the user has a permission.", body = Namespaces)))]
+async fn list_namespaces(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
+    let (found, more) = caller.service().namespaces(&caller.context, &after.unwrap_or_default(), 0).await?;
+    caller.large(&Namespaces { namespaces: found.into_iter().map(shown).collect(), more })
+}
+
+/// Create a namespace, or with `If-Match` replace its quotas
+#[utoipa::path(put, path = "/v1/namespaces/{name}", tag = "namespaces", params(IfMatch),
+    request_body = Option<Quotas>,
+    responses((status = CREATED, description = "Created."), (status = NO_CONTENT, description = "Updated.")))]
+async fn put_namespace(
+    caller: Caller,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    JsonBody(given): JsonBody<Quotas>,
+) -> Result<StatusCode> {
+    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = given;
+    let quotas =
+        command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections };
+    let Some(revision) = if_match(&headers)? else {
+        caller.service().create_namespace(&caller.context, name, quotas).await?;
+        return Ok(StatusCode::CREATED);
+    };
+    caller.service().update_namespace(&caller.context, &name, quotas, revision).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Delete an empty namespace
+#[utoipa::path(delete, path = "/v1/namespaces/{name}", tag = "namespaces",
+    responses((status = NO_CONTENT, description = "Deleted.")))]
+async fn delete_namespace(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    caller.service().delete_namespace(&caller.context, &name).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

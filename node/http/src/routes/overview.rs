@@ -1,0 +1,296 @@
+//! Statistics across the queues of a namespace: the list, the totals and the history of rates.
+
+use std::cmp::Reverse;
+
+use axum::Json;
+use axum::response::Response;
+use quorate_machine::read::{QueueSummary, SubSummary};
+use quorate_machine::reply::Refusal;
+use quorate_node::service::rates::{self, CurrentRates};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::subscriptions::Source;
+use crate::extract::{Caller, Path, Query};
+use crate::json::settings::Order;
+use crate::json::stats::{Stats, rounded};
+use crate::json::values::Time;
+use crate::problem::Result;
+
+pub fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(list_queues))
+        .routes(routes!(overview))
+        .routes(routes!(namespace_rates))
+        .routes(routes!(subscription_rates))
+}
+
+const QUEUES_DEFAULT: usize = 1000;
+const QUEUES_MAX: usize = 10_000;
+const ATTENTION_MAX: usize = 50;
+/// A backlog needs attention if nothing is acknowledged and its oldest message is this old.
+const UNCONSUMED_AFTER_MS: u64 = 10_000;
+const STALLED_AFTER_MS: u64 = 60_000;
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Sort {
+    #[default]
+    Name,
+    Length,
+    Ready,
+    Leased,
+    Parked,
+    Bytes,
+    OldestAgeMs,
+    Consumers,
+    PublishedPerSecond,
+    AcknowledgedPerSecond,
+}
+
+impl Sort {
+    fn value(self, stats: &Stats) -> u64 {
+        match self {
+            Self::Name => 0,
+            Self::Length => stats.length,
+            Self::Ready => stats.ready,
+            Self::Leased => stats.leased,
+            Self::Parked => stats.parked,
+            Self::Bytes => stats.bytes,
+            Self::OldestAgeMs => stats.oldest_age_ms,
+            Self::Consumers => stats.consumers,
+            Self::PublishedPerSecond => (stats.published_per_second * 100.0) as u64,
+            Self::AcknowledgedPerSecond => (stats.acknowledged_per_second * 100.0) as u64,
+        }
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Listing {
+    /// Only queues whose names contain this text, in any case.
+    contains: Option<String>,
+    /// By name, or by a statistic with the largest first.
+    #[param(inline)]
+    sort: Option<Sort>,
+    /// Only queues whose names come after this one.
+    after: Option<String>,
+    /// Default: 1000.
+    #[param(minimum = 1, maximum = 10000)]
+    limit: Option<usize>,
+}
+
+/// A queue with the sums over its subscriptions.
+#[derive(Serialize, ToSchema)]
+struct QueueRow {
+    name: String,
+    /// The order of its subscription `default`, or else of its first.
+    order: Order,
+    /// How many subscriptions it has.
+    subscriptions: usize,
+    /// How many of them are paused.
+    paused: usize,
+    stats: Stats,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Queues {
+    queues: Vec<QueueRow>,
+    /// Whether more queues match. If they are sorted by name, continue with `after`.
+    more: bool,
+}
+
+fn stats_of(rates: &CurrentRates, queue: &str, sub: &SubSummary) -> Stats {
+    Stats::new(&sub.stat, rates.of(queue, &sub.name))
+}
+
+fn row(rates: &CurrentRates, QueueSummary { name, subs }: QueueSummary) -> QueueRow {
+    let main = subs.iter().find(|sub| sub.name == "default").or_else(|| subs.first());
+    QueueRow {
+        order: main.and_then(|sub| Order::of(sub.order)).unwrap_or(Order::None),
+        subscriptions: subs.len(),
+        paused: subs.iter().filter(|sub| sub.paused).count(),
+        stats: Stats::of_queue(subs.iter().map(|sub| stats_of(rates, &name, sub))),
+        name,
+    }
+}
+
+/// List queues with their statistics
+#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(Listing),
+    responses((status = OK, description = "The queues that the user may see.", body = Queues)))]
+async fn list_queues(caller: Caller, Query(query): Query<Listing>) -> Result<Response> {
+    let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(QUEUES_DEFAULT);
+    Refusal::unless_at_most("limit", limit, QUEUES_MAX, "")?;
+    let (text, sort) = (query.contains.unwrap_or_default().to_lowercase(), query.sort.unwrap_or_default());
+    let (rates, mut queues) = (caller.service().current_rates(&caller.context), Vec::new());
+    // The sort is stable, so equal queues stay in order of name. One more shows that there are more.
+    let keep_best = |queues: &mut Vec<QueueRow>| {
+        queues.sort_by_key(|queue| Reverse(sort.value(&queue.stats)));
+        queues.truncate(limit + 1);
+    };
+    let add = |queue: QueueSummary| {
+        if text.is_empty() || queue.name.to_lowercase().contains(&text) {
+            queues.push(row(&rates, queue));
+        }
+        if queues.len() > 2 * limit + 1 {
+            keep_best(&mut queues);
+        }
+        sort != Sort::Name || queues.len() <= limit
+    };
+    caller.service().summaries(&caller.context, &query.after.unwrap_or_default(), add).await?;
+    keep_best(&mut queues);
+    let more = queues.len() > limit;
+    queues.truncate(limit);
+    caller.large(&Queues { queues, more })
+}
+
+/// `parked`: it has parked messages. `paused`: it is paused with a backlog. `no_consumer`: nobody takes its
+/// messages. `failing`: messages wait for a retry. `stalled`: it has consumers, but they acknowledge nothing.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Trouble {
+    Parked,
+    Paused,
+    NoConsumer,
+    Failing,
+    Stalled,
+}
+
+impl Trouble {
+    fn of(paused: bool, stats: &Stats) -> Option<Self> {
+        let waits = |ms| stats.acknowledged_per_second == 0.0 && stats.oldest_age_ms >= ms;
+        let found = [
+            (Self::Parked, stats.parked > 0),
+            (Self::Paused, paused && stats.length > 0),
+            (Self::NoConsumer, stats.consumers == 0 && stats.ready > 0 && waits(UNCONSUMED_AFTER_MS)),
+            (Self::Failing, stats.retrying > 0),
+            (Self::Stalled, stats.ready + stats.leased > 0 && waits(STALLED_AFTER_MS)),
+        ];
+        found.into_iter().find_map(|(trouble, applies)| applies.then_some(trouble))
+    }
+}
+
+/// A subscription that needs attention.
+#[derive(Serialize, ToSchema)]
+struct Attention {
+    queue: String,
+    subscription: String,
+    trouble: Trouble,
+    stats: Stats,
+}
+
+#[derive(Default, Serialize, ToSchema)]
+struct Overview {
+    /// How many queues the user may see.
+    queues: u64,
+    /// The sums over them.
+    totals: Stats,
+    /// The 50 most serious cases.
+    attention: Vec<Attention>,
+    /// How many subscriptions need attention in all.
+    attention_total: u64,
+}
+
+/// Summarize a namespace
+#[utoipa::path(get, path = "/v1/overview", tag = "queues",
+    responses((status = OK, description = "Totals, and what needs attention.", body = Overview)))]
+async fn overview(caller: Caller) -> Result<Json<Overview>> {
+    let (rates, mut all) = (caller.service().current_rates(&caller.context), Overview::default());
+    let keep_worst = |attention: &mut Vec<Attention>| {
+        attention.sort_by_key(|one| (one.trouble, Reverse(one.stats.length)));
+        attention.truncate(ATTENTION_MAX);
+    };
+    let add = |queue: QueueSummary| {
+        for sub in &queue.subs {
+            let stats = stats_of(&rates, &queue.name, sub);
+            if let Some(trouble) = Trouble::of(sub.paused, &stats) {
+                let (queue, subscription) = (queue.name.clone(), sub.name.clone());
+                all.attention.push(Attention { queue, subscription, trouble, stats });
+                all.attention_total += 1;
+            }
+        }
+        if all.attention.len() > 4 * ATTENTION_MAX {
+            keep_worst(&mut all.attention);
+        }
+        (all.queues, all.totals) = (all.queues + 1, all.totals.plus(row(&rates, queue).stats));
+        true
+    };
+    caller.service().summaries(&caller.context, "", add).await?;
+    keep_worst(&mut all.attention);
+    Ok(Json(all))
+}
+
+#[derive(Clone, Copy, Deserialize, ToSchema)]
+enum Span {
+    #[serde(rename = "10m")]
+    Minutes,
+    #[serde(rename = "6h")]
+    Hours,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct HistoryQuery {
+    /// `10m` (the default) has a point about every two seconds, and `6h` one per minute.
+    #[param(inline)]
+    span: Option<Span>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RatePoint {
+    /// The end of the interval.
+    at: Time,
+    published_per_second: f64,
+    acknowledged_per_second: f64,
+    failed_per_second: f64,
+    length: u64,
+    parked: u64,
+    /// The history keeps only the 200 busiest subscriptions of an interval. If there were more, the values
+    /// may be too low.
+    partial: bool,
+}
+
+/// The leader keeps the history in memory, so it starts again when the leader changes.
+#[derive(Serialize, ToSchema)]
+struct RateHistory {
+    /// Oldest first.
+    points: Vec<RatePoint>,
+}
+
+/// Get the history of a namespace's rates
+#[utoipa::path(get, path = "/v1/rates", tag = "queues", params(HistoryQuery),
+    responses((status = OK, description = "Sums over the queues that the user may see.", body = RateHistory)))]
+async fn namespace_rates(caller: Caller, Query(query): Query<HistoryQuery>) -> Result<Response> {
+    history(&caller, None, query.span).await
+}
+
+/// Get the history of a subscription's rates
+#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/rates", tag = "subscriptions",
+    params(HistoryQuery), responses((status = OK, description = "The history.", body = RateHistory)))]
+async fn subscription_rates(
+    caller: Caller,
+    Path((queue, subscription)): Source,
+    Query(query): Query<HistoryQuery>,
+) -> Result<Response> {
+    history(&caller, Some((&queue, &subscription)), query.span).await
+}
+
+async fn history(caller: &Caller, source: Option<(&str, &str)>, span: Option<Span>) -> Result<Response> {
+    let span = match span {
+        None | Some(Span::Minutes) => rates::Span::Minutes,
+        Some(Span::Hours) => rates::Span::Hours,
+    };
+    let point = |point: rates::Point| RatePoint {
+        at: Time(point.time_ms),
+        published_per_second: rounded(point.rates.published),
+        acknowledged_per_second: rounded(point.rates.acknowledged),
+        failed_per_second: rounded(point.rates.failed),
+        length: point.length,
+        parked: point.parked,
+        partial: point.is_partial,
+    };
+    let points = caller.service().rate_history(&caller.context, source, span).await?;
+    caller.large(&RateHistory { points: points.into_iter().map(point).collect() })
+}

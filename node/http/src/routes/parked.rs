@@ -1,0 +1,186 @@
+//! Groups, redrives and discards parked messages.
+
+use axum::Json;
+use axum::response::Response;
+use quorate_machine::command::{Action, Filter, Selector, Unpark};
+use quorate_node::service::parked::Group;
+use quorate_node::service::search::Search;
+use serde::{Deserialize, Deserializer, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::subscriptions::Source;
+use crate::extract::{Caller, JsonBody, Path, Query};
+use crate::json::headers::Headers;
+use crate::json::values::{Time, bytes_in, unless_default};
+use crate::problem::{Problem, Result};
+
+pub fn routes() -> Routes {
+    Routes::new().routes(routes!(parked_reasons)).routes(routes!(redrive)).routes(routes!(discard))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ReasonsQuery {
+    /// From this position on.
+    from: Option<u64>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ParkedReason {
+    /// The last failure's reason; empty if none was given.
+    reason: String,
+    messages: u64,
+    first_position: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_failed_at: Option<Time>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ParkedReasons {
+    reasons: Vec<ParkedReason>,
+    /// Messages that are parked only because their key is. They are not in `reasons`.
+    with_key: u64,
+    /// If the scan stopped early, the position to pass as `from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// Count parked messages by reason
+#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked", tag = "parked",
+    params(ReasonsQuery), responses((status = OK, description = "Sorted by reason.", body = ParkedReasons)))]
+async fn parked_reasons(
+    caller: Caller,
+    Path((queue, subscription)): Source,
+    Query(query): Query<ReasonsQuery>,
+) -> Result<Response> {
+    let selector = Selector { from_position: query.from.unwrap_or(0), ..Selector::default() };
+    let search = Search { queue, subscription, selector, ..Search::default() };
+    let found = caller.service().parked_groups(&caller.context, search).await?;
+    let shown = |(reason, Group { messages, first_position, last_failed_ms })| ParkedReason {
+        reason,
+        messages,
+        first_position,
+        last_failed_at: Time::unless_zero(last_failed_ms),
+    };
+    let reasons = found.by_reason.into_iter().map(shown).collect();
+    caller.large(&ParkedReasons { reasons, with_key: found.with_key, next: unless_default(found.next) })
+}
+
+/// A condition that is `null` is more likely a script's mistake than a wish to select everything.
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(input).map(Some)
+}
+
+/// Selects the parked messages that match every condition; all of them if there is none.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UnparkRequest {
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    key: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    key_base64: Option<String>,
+    /// A subject pattern.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false, min_length = 1)]
+    subject: Option<String>,
+    #[serde(default)]
+    headers: Headers,
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false, minimum = 1)]
+    from_position: Option<u64>,
+    /// Inclusive.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false, minimum = 1)]
+    to_position: Option<u64>,
+    /// The last failure's reason; empty for messages without one.
+    #[serde(default, deserialize_with = "not_null")]
+    #[schema(nullable = false)]
+    reason: Option<String>,
+    /// Spreads the work over time. Not together with `reason`.
+    #[serde(default)]
+    per_second: u32,
+    /// Only counts the messages.
+    #[serde(default)]
+    dry_run: bool,
+    /// The `next` of the previous response to the same request.
+    #[serde(default)]
+    resume: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Unparked {
+    /// How many messages this request affected, or would affect.
+    messages: u64,
+    /// Whether the cluster continues with more in the background.
+    background: bool,
+    /// A dry run or a selection by reason scans at most 20,000 messages. If this is set, repeat the request
+    /// with it as `resume`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+}
+
+/// Make parked messages ready again
+///
+/// They return to their places in the order, at attempt 1. Redriving a message of a parked key frees the key.
+#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", tag = "parked",
+    request_body = Option<UnparkRequest>, responses((status = OK, description = "Redriven.", body = Unparked)))]
+async fn redrive(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
+    unpark(caller, source, body.0, Action::Redrive).await.map(Json)
+}
+
+/// Discard parked messages
+#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/discard", tag = "parked",
+    request_body = Option<UnparkRequest>, responses((status = OK, description = "Discarded.", body = Unparked)))]
+async fn discard(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
+    unpark(caller, source, body.0, Action::Discard).await.map(Json)
+}
+
+fn selector(given: &UnparkRequest) -> Result<Selector> {
+    // To the state machine these mean "no condition".
+    if given.from_position == Some(0) || given.to_position == Some(0) {
+        return Err(Problem::field("position", "must be at least 1"));
+    }
+    if given.subject.as_ref().is_some_and(String::is_empty) {
+        return Err(Problem::field("subject", "must not be empty"));
+    }
+    let filter =
+        Filter { subject: given.subject.clone().unwrap_or_default(), headers: given.headers.0.clone() };
+    Ok(Selector {
+        from_position: given.from_position.unwrap_or(0),
+        to_position: given.to_position.unwrap_or(0),
+        key: bytes_in("key", given.key.clone(), given.key_base64.clone())?,
+        filter: unless_default(filter),
+    })
+}
+
+async fn unpark(
+    caller: Caller,
+    Path((queue, subscription)): Source,
+    given: UnparkRequest,
+    action: Action,
+) -> Result<Unparked> {
+    let (selector, service) = (selector(&given)?, caller.service());
+    let UnparkRequest { reason, per_second, dry_run, resume, .. } = given;
+    if reason.is_some() && per_second != 0 {
+        return Err(Problem::field("per_second", "cannot be combined with reason"));
+    }
+    if reason.is_none() && !dry_run {
+        if resume != 0 {
+            return Err(Problem::field("resume", "applies only to a dry run or a selection by reason"));
+        }
+        let action = action.into();
+        let command = Unpark { queue, subscription, action, selector, per_second, ..Unpark::default() };
+        let done = service.unpark(&caller.context, command).await?;
+        return Ok(Unparked { messages: done.messages, background: done.job != 0, next: None });
+    }
+    let search = Search { queue, subscription, selector, reason, resume, ..Search::default() };
+    let (messages, next) = match dry_run {
+        true => service.count_parked(&caller.context, search).await?,
+        false => service.unpark_found(&caller.context, search, action).await?,
+    };
+    Ok(Unparked { messages, background: false, next: unless_default(next) })
+}

@@ -1,0 +1,102 @@
+//! Who the caller is, and browser sessions. A session is a token in a cookie, so every node accepts it.
+
+use axum::Json;
+use axum::http::header::SET_COOKIE;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::IntoResponse;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_node::service::access::credentials::Credentials;
+use quorate_node::service::access::{Principal, Proof};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::users::{User, issue};
+use crate::extract::{Caller, SESSION_COOKIE};
+use crate::problem::{Problem, Result};
+
+pub fn routes() -> Routes {
+    Routes::new().routes(routes!(who_am_i, log_in, log_out))
+}
+
+const LIFETIME_SECONDS: u64 = 12 * 60 * 60;
+/// Names of the tokens that logins create begin with this.
+const TOKEN_PREFIX: &str = "session-";
+/// Browsers drop a larger cookie without notice.
+const COOKIE_BYTES_MAX: usize = 4000;
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Method {
+    None,
+    Password,
+    Token,
+    Certificate,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Identity {
+    /// Absent while the cluster has no users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<User>,
+    authenticated_by: Method,
+}
+
+/// Show who the caller is
+#[utoipa::path(get, path = "/v1/session", tag = "users",
+    responses((status = OK, description = "The caller.", body = Identity)))]
+async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
+    let found = caller.service().who_am_i(&caller.context).await?;
+    let authenticated_by = match found.as_ref().map(|(_, proof)| proof) {
+        None => Method::None,
+        Some(Proof::Password) => Method::Password,
+        Some(Proof::Token(_)) => Method::Token,
+        Some(Proof::Certificate) => Method::Certificate,
+    };
+    Ok(Json(Identity { user: found.map(|(user, _)| user.into()), authenticated_by }))
+}
+
+/// Without `Path`, it applies to `/v1` under whatever prefix a proxy adds.
+fn cookie(caller: &Caller, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
+    let secure = if caller.node.is_encrypted { "; Secure" } else { "" };
+    [(SET_COOKIE, format!("{SESSION_COOKIE}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"))]
+}
+
+/// Start a browser session
+///
+/// Exchanges the request's password or token for a cookie that lasts 12 hours. The cookie counts only in
+/// requests that also have an `X-Requested-With` header.
+#[utoipa::path(post, path = "/v1/session", tag = "users",
+    responses((status = NO_CONTENT, description = "The cookie is set.")))]
+async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
+    let token = match (&caller.credentials, caller.context.principal()) {
+        (Credentials::Token(token), _) => token.clone(),
+        (Credentials::Password(..), Principal::User(user)) => {
+            let name = format!("{TOKEN_PREFIX}{}", quorate_raft::hex(&caller.service().random_id()[..6]));
+            issue(&caller, &user.name, name, LIFETIME_SECONDS * 1000).await?
+        }
+        _ => return Err(Problem::invalid("a session needs a user's password or a token")),
+    };
+    let value = URL_SAFE_NO_PAD.encode(token.expose());
+    if value.len() > COOKIE_BYTES_MAX {
+        return Err(Problem::invalid("the token is too long for a cookie; log in with a password"));
+    }
+    Ok((StatusCode::NO_CONTENT, cookie(&caller, &value, LIFETIME_SECONDS)))
+}
+
+/// End a browser session
+///
+/// Clears the cookie, and revokes its token if a login with a password created it.
+#[utoipa::path(delete, path = "/v1/session", tag = "users",
+    responses((status = NO_CONTENT, description = "The cookie is cleared.")))]
+async fn log_out(caller: Caller) -> Result<impl IntoResponse> {
+    if let Principal::User(user) = caller.context.principal()
+        && user.until_ms != 0
+        && matches!(&user.by, Proof::Token(name) if name.starts_with(TOKEN_PREFIX))
+    {
+        caller.service().revoke_own_token(&caller.context).await?;
+    }
+    Ok((StatusCode::NO_CONTENT, cookie(&caller, "", 0)))
+}

@@ -1,0 +1,207 @@
+//! Atomic transactions.
+
+use axum::Json;
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use quorate_machine::check_name;
+use quorate_machine::command::{
+    self, Condition, LeaseRange, Require, RequireLengthBelow, RequireTail, RequireVersion,
+};
+use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
+use quorate_node::service::transactions::Transaction;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Routes;
+use super::publish::{Placement, placements};
+use crate::extract::conditions::{IdempotencyKey, idempotency, replayed};
+use crate::extract::{Caller, MessagesBody, parse_json};
+use crate::json::bounded;
+use crate::json::lease::{Lease, Settlement};
+use crate::json::message::{NewMessage, encode};
+use crate::json::values::bytes_in;
+use crate::problem::{Problem, Result};
+
+pub fn routes() -> Routes {
+    Routes::new().routes(routes!(transact))
+}
+
+/// The parts are applied in this order. If one fails, nothing happens.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TransactRequest {
+    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    require: Vec<Precondition>,
+    #[serde(default, deserialize_with = "bounded::list::<_, _, SETTLE_RANGES_MAX>")]
+    settle: Vec<Settlement>,
+    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    cancel: Vec<Cancel>,
+    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    take_parked: Vec<TakeParked>,
+    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>")]
+    publish: Vec<PublishTo>,
+    #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
+    put: Vec<Put>,
+}
+
+/// One of: `key` has `version` (0: is absent); `queue` ends at `last_position`; a subscription of `queue` has
+/// fewer than `length_below` messages; `lease` is current.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Precondition {
+    key: Option<String>,
+    version: Option<u64>,
+    queue: Option<String>,
+    last_position: Option<u64>,
+    subscription: Option<String>,
+    length_below: Option<u64>,
+    lease: Option<Lease>,
+}
+
+/// Cancels a delayed message, named by its `position` or its `id`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Cancel {
+    queue: String,
+    #[serde(default)]
+    position: u64,
+    #[serde(default)]
+    id: String,
+    /// Goes on if there is no such delayed message.
+    #[serde(default)]
+    if_delayed: bool,
+}
+
+/// Removes a parked message from its subscription.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TakeParked {
+    queue: String,
+    #[serde(default)]
+    subscription: String,
+    position: u64,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PublishTo {
+    /// Without it, the message goes to every queue with a route for its subject.
+    queue: Option<String>,
+    message: NewMessage,
+}
+
+/// Writes or deletes a key. It has exactly one of `value`, `value_base64` and `delete`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Put {
+    key: String,
+    value: Option<String>,
+    value_base64: Option<String>,
+    #[serde(default)]
+    delete: bool,
+    /// The key is deleted after this time.
+    #[serde(default)]
+    ttl_ms: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Committed {
+    published: Vec<Placement>,
+    /// The new version of each key in `put`.
+    versions: Vec<u64>,
+}
+
+/// Commit a transaction
+///
+/// Checks preconditions, settles leases, publishes and writes keys atomically.
+#[utoipa::path(post, path = "/v1/transact", tag = "messages", params(IdempotencyKey),
+    request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed)))]
+async fn transact(caller: Caller, body: MessagesBody) -> Result<impl IntoResponse> {
+    let TransactRequest { require, settle, cancel, take_parked, publish, put } = parse_json(&body.bytes)?;
+    let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;
+    let lease = |one: Settlement| (one.lease.queue.clone(), one.lease.subscription.clone(), one.range());
+    let cancelled =
+        |Cancel { queue, position, id, if_delayed }| command::Cancel { queue, position, id, if_delayed };
+    let taken =
+        |TakeParked { queue, subscription, position }| command::TakeParked { queue, subscription, position };
+    let (publish, first_indexes) = batches(publish)?;
+    let transaction = Transaction {
+        require: require.into_iter().map(precondition).collect::<Result<_>>()?,
+        settle: settle.into_iter().map(lease).collect(),
+        cancel: cancel.into_iter().map(cancelled).collect(),
+        take_parked: take_parked.into_iter().map(taken).collect(),
+        publish,
+        put: put.into_iter().map(write).collect::<Result<_>>()?,
+        bytes: body.bytes.len(),
+        ..Transaction::default()
+    };
+    let done = caller.service().transact_once(&caller.context, transaction, once.as_ref()).await?;
+    let published = done.published.into_iter().flat_map(|placed| {
+        let first = first_indexes.get(placed.nth as usize).copied().unwrap_or(0);
+        placements(placed, first)
+    });
+    Ok((
+        replayed(done.duplicate),
+        Json(Committed { published: published.collect(), versions: done.versions }),
+    ))
+}
+
+fn precondition(given: Precondition) -> Result<Require> {
+    let Precondition { key, version, queue, last_position, subscription, length_below, lease } = given;
+    let condition = match (key, version, queue, last_position, subscription, length_below, lease) {
+        (Some(key), Some(version), None, None, None, None, None) => {
+            Condition::Version(RequireVersion { key, version })
+        }
+        (None, None, Some(queue), Some(position), None, None, None) => {
+            Condition::Tail(RequireTail { queue, position })
+        }
+        (None, None, Some(queue), None, subscription, Some(length), None) => {
+            let subscription = subscription.unwrap_or_default();
+            Condition::LengthBelow(RequireLengthBelow { queue, subscription, length })
+        }
+        (None, None, None, None, None, None, Some(Lease { queue, subscription, position, token })) => {
+            Condition::Held(LeaseRange {
+                queue,
+                subscription,
+                first_position: position,
+                count: 1,
+                first_token: token,
+            })
+        }
+        _ => {
+            let forms = "needs key and version, queue and last_position, queue and length_below, or lease";
+            return Err(Problem::field("require", forms));
+        }
+    };
+    Ok(Require { condition: Some(condition) })
+}
+
+/// A queue, or none for routing, with its encoded messages.
+type Batch = (String, Vec<Bytes>);
+
+/// Adjacent messages for one queue form a batch. Also returns the index of each batch's first message.
+fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
+    let (mut batches, mut first_indexes) = (Vec::<Batch>::new(), Vec::new());
+    for (index, PublishTo { queue, message }) in all.into_iter().enumerate() {
+        queue.as_ref().map_or(Ok(()), |queue| check_name("queue", queue))?;
+        let message = encode(&message.into_stored()?);
+        match batches.last_mut().filter(|(last, _)| queue.as_ref() == Some(last)) {
+            Some((_, messages)) => messages.push(message),
+            None => {
+                batches.push((queue.unwrap_or_default(), vec![message]));
+                first_indexes.push(index);
+            }
+        }
+    }
+    Ok((batches, first_indexes))
+}
+
+fn write(Put { key, value, value_base64, delete, ttl_ms }: Put) -> Result<command::Put> {
+    match (bytes_in("value", value, value_base64)?, delete) {
+        (Some(_), true) | (None, false) => {
+            Err(Problem::field("put", "needs exactly one of value, value_base64 and delete"))
+        }
+        (value, _) => Ok(command::Put { key, value: value.unwrap_or_default(), delete, ttl_ms }),
+    }
+}

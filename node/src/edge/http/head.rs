@@ -1,0 +1,113 @@
+//! Closes a connection whose request head arrives too slowly.
+//!
+//! hyper's own timeout also runs while a keep-alive connection is idle. This one starts with the first byte.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep};
+
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Counts the starts and ends of a connection's requests, so it is odd while one is being handled.
+#[derive(Clone, Default)]
+pub(super) struct Heads(Arc<AtomicU64>);
+
+/// A request is being handled until this is dropped.
+pub(super) struct Handling(Heads);
+
+impl Heads {
+    /// A request's head has arrived.
+    pub(super) fn complete(&self) -> Handling {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Handling(self.clone())
+    }
+
+    pub(super) fn watch<T>(self, io: T) -> Watched<T> {
+        Watched { io, heads: self, begun: None, timer: None }
+    }
+}
+
+impl Drop for Handling {
+    fn drop(&mut self) {
+        self.0.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+pub(super) struct Watched<T> {
+    io: T,
+    heads: Heads,
+    /// The count at which a head began, and when.
+    begun: Option<(u64, Instant)>,
+    /// Created only for a head that does not arrive in one piece.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Watched<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, before) = (&mut *self, buf.filled().len());
+        let count = this.heads.0.load(Ordering::Relaxed);
+        if this.begun.take_if(|(at, _)| *at != count).is_some() {
+            this.timer = None;
+        }
+        if let Some((_, since)) = this.begun {
+            let timer =
+                this.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(since + HEAD_TIMEOUT)));
+            if timer.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+        }
+        let read = Pin::new(&mut this.io).poll_read(cx, buf);
+        if count.is_multiple_of(2) && buf.filled().len() > before {
+            this.begun.get_or_insert_with(|| (count, Instant::now()));
+        }
+        read
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<T> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_begun_head_times_out() {
+        let (mut client, server) = tokio::io::duplex(64);
+        let heads = Heads::default();
+        let mut server = heads.clone().watch(server);
+        let mut read = async || tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8()).await.ok();
+        client.write_all(b"G").await.unwrap();
+        read().await.unwrap().unwrap();
+        let handling = heads.complete();
+        assert!(read().await.is_none(), "a long poll may take its time");
+        drop(handling);
+        assert!(read().await.is_none(), "an idle connection stays open");
+        client.write_all(b"G").await.unwrap();
+        read().await.unwrap().unwrap();
+        assert_eq!(read().await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+}

@@ -1,0 +1,100 @@
+//! The HTTP port: accepts connections, and serves [`health`] and the routes that [`port::Routes`] adds.
+
+mod head;
+pub mod health;
+pub mod port;
+
+use std::convert::Infallible;
+use std::pin::pin;
+
+use axum::Router;
+use futures::{Stream, StreamExt as _};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_raft::transport::Listener;
+use quorate_terms::limits::FRAME_BYTES_MAX;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::transport::server::Connected as _;
+use tower::ServiceExt as _;
+
+use super::listen::slots::Slots;
+use super::listen::{self, Guarded};
+use head::Heads;
+
+/// A request's line and headers, which can carry a message's key and headers.
+const HEAD_BYTES_MAX: u32 = 128 * 1024;
+const HEADERS_MAX: usize = 128;
+/// On a forwarded connection.
+const WINDOW_BYTES: u32 = 1024 * 1024;
+const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are used too:
+/// a burst of new clients must not evict each other before their first requests are read.
+pub fn incoming(listener: Box<dyn Listener>, own: Slots, clients: Slots) -> impl Stream<Item = Guarded> {
+    futures::stream::unfold((listener, own, clients), |(mut listener, own, clients)| async move {
+        loop {
+            let Some(io) = listen::next(&mut listener, &own).await else { continue };
+            let slots = if !own.is_below(1) && clients.is_below(2) { &clients } else { &own };
+            if let Some(slot) = slots.take() {
+                return Some((Guarded::new(io, slot, 1), (listener, own, clients)));
+            }
+        }
+    })
+}
+
+/// Serves until `stop` is cancelled and the open requests have ended, or their grace has.
+pub fn serve(
+    router: Router,
+    incoming: impl Stream<Item = Guarded> + Send + 'static,
+    stop: CancellationToken,
+) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        let connections = TaskTracker::new();
+        let mut incoming = Box::pin(incoming.take_until(stop.cancelled()));
+        while let Some(io) = incoming.next().await {
+            let served = serve_connection(io, router.clone(), stop.clone());
+            connections.spawn(listen::until_cut(stop.clone(), Box::pin(served)));
+        }
+        drop(incoming);
+        connections.close();
+        connections.wait().await;
+    })
+}
+
+/// Clients speak HTTP/1.1, and followers forward over HTTP/2. A connection's errors are its client's concern.
+async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) -> Result<(), String> {
+    let (connection, heads) = (io.connect_info(), Heads::default());
+    let (is_forwarded, timed) = (connection.is_forwarded, heads.clone());
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
+        request.extensions_mut().insert(connection.clone());
+        let (handling, response) = (heads.complete(), router.clone().oneshot(request));
+        async move {
+            let _handling = handling;
+            Ok::<_, Infallible>(response.await.unwrap_or_else(|never| match never {}))
+        }
+    });
+    if is_forwarded {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).auto_date_header(false);
+        builder.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+        builder.max_frame_size(FRAME_BYTES_MAX).max_header_list_size(2 * HEAD_BYTES_MAX);
+        let mut served = pin!(builder.serve_connection(TokioIo::new(io), service));
+        if stop.run_until_cancelled(&mut served).await.is_none() {
+            served.as_mut().graceful_shutdown();
+            let _ = served.await;
+        }
+    } else {
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(HEAD_BYTES_MAX as usize).max_headers(HEADERS_MAX).header_read_timeout(None);
+        let mut served = pin!(builder.serve_connection(TokioIo::new(timed.watch(io)), service));
+        if stop.run_until_cancelled(&mut served).await.is_none() {
+            served.as_mut().graceful_shutdown();
+            let _ = served.await;
+        }
+    }
+    Ok(())
+}

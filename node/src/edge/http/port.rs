@@ -1,0 +1,88 @@
+//! What the node gives to the HTTP API. That is a crate of its own (`node/http`), so that the simulator and
+//! test clusters do not build it.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{Request, Response};
+use tokio::sync::OwnedSemaphorePermit;
+
+pub use crate::edge::credentials::read as read_credentials;
+use crate::edge::forward::Forwarder;
+pub use crate::edge::forward::{Forwarded, Lost};
+pub use crate::edge::listen::Connection;
+use crate::edge::listen::answer::Taken;
+use crate::edge::listen::request::HalfRead;
+pub use crate::edge::listen::request::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
+pub use crate::edge::listen::slots::Call;
+use crate::edge::listen::slots::Slots;
+use crate::service::Service;
+
+/// Builds the routes that the HTTP port serves besides health and metrics.
+pub type Routes = fn(Port) -> axum::Router;
+
+/// Settings of the HTTP API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// Whether the API and the console are served.
+    pub is_enabled: bool,
+    /// Host names, besides loopback, under which a cluster without users is served.
+    pub hosts: Vec<String>,
+    /// Origins whose pages may call the API.
+    pub cors_origins: Vec<String>,
+    /// How long an idempotency key is remembered.
+    pub idempotency_window: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let idempotency_window = Duration::from_secs(3600);
+        Self { is_enabled: true, hosts: Vec::new(), cors_origins: Vec::new(), idempotency_window }
+    }
+}
+
+/// The node as the HTTP API sees it.
+pub struct Port {
+    /// The operations.
+    pub service: Service,
+    /// The API's settings.
+    pub settings: Settings,
+    /// Whether the port listens on a loopback address only.
+    pub is_loopback: bool,
+    /// Whether the port uses TLS.
+    pub is_encrypted: bool,
+    /// Whether clients need a certificate.
+    pub needs_certificate: bool,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) clients: Slots,
+    pub(crate) half_read: HalfRead,
+}
+
+impl Port {
+    /// Counts the connection as a client's, and as busy while the result is held. `None` at the limit.
+    pub fn begin_call(&self, connection: &mut Connection) -> Option<Call> {
+        connection.slot = self.clients.adopt(&connection.slot)?;
+        Some(connection.slot.call())
+    }
+
+    /// Keeps the call open until the response is sent. A client that stops reading may be disconnected.
+    pub fn end_call(&self, response: Response<Body>, call: Call) -> Response<Body> {
+        let response = response.map(tonic::body::Body::new);
+        Taken::around(response, Some(call), self.service.send_budget()).map(Body::new)
+    }
+
+    /// Whether another node leads, so that requests have to be forwarded.
+    pub fn is_follower(&self) -> bool {
+        self.forwarder.is_needed()
+    }
+
+    /// Sends a request to the leader.
+    pub async fn forward(&self, request: Request<Body>) -> Forwarded {
+        self.forwarder.forward(request.map(tonic::body::Body::new), None).await
+    }
+
+    /// Reserves memory for a request body. `None` if none became free in time.
+    pub async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.half_read.reserve(bytes).await
+    }
+}

@@ -1,0 +1,71 @@
+//! Starts the servers of a node's three ports.
+
+use futures::stream::select;
+use quorate_raft::service::PeerApi;
+use quorate_raft::transport::Listener;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::components::Components;
+use crate::config::{Config, is_loopback, split_addr};
+use crate::edge::forward::{Forwarder, handshake};
+use crate::edge::grpc::Api;
+use crate::edge::http::health::{self, Secured};
+use crate::edge::http::port::Port;
+use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
+use crate::edge::listen::slots::Slots;
+use crate::edge::{http, listen};
+use crate::service::Service;
+use crate::start_error::StartError;
+use crate::tls::Ports;
+
+pub(crate) struct Listeners {
+    pub(crate) clients: Box<dyn Listener>,
+    pub(crate) peers: Box<dyn Listener>,
+    pub(crate) http: Box<dyn Listener>,
+}
+
+/// The servers run until `stop` is cancelled.
+pub(crate) async fn start(
+    config: &Config,
+    parts: &Components,
+    ports: &Ports,
+    listeners: Listeners,
+    (service, peer_api): (&Service, &PeerApi),
+    stop: &CancellationToken,
+) -> Result<Vec<JoinHandle<()>>, StartError> {
+    let of_clients = Slots::new("clients", config.client_connections_max);
+    let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
+    let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
+    let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
+    let api = Api::new(service.clone());
+    let half_read = api.half_read(config.half_read_bytes_max);
+    let grpc = api.router(half_read.clone(), forwarder.clone()).await;
+    let grpc = grpc.map_err(|e| StartError::Service(e.to_string()))?;
+
+    let needs_certificate = config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+    let secured = Secured { acceptors: ports.acceptors.clone(), only_by_token: needs_certificate };
+    let connections = vec![of_clients.clone(), of_peers.clone(), of_http.clone()];
+    let mut routes = health::routes(service.clone(), connections, config.tls.is_some().then_some(secured));
+    if let Some(api) = parts.http_api.filter(|_| config.http.is_enabled) {
+        routes = routes.merge(api(Port {
+            service: service.clone(),
+            settings: config.http.clone(),
+            is_loopback: split_addr(&config.http_addr).is_some_and(|(host, _)| is_loopback(host)),
+            is_encrypted: config.tls.is_some(),
+            needs_certificate,
+            forwarder: forwarder.for_http(),
+            clients: of_clients.clone(),
+            half_read,
+        }));
+    }
+
+    let peers = listen::incoming(listeners.peers, of_peers);
+    let (peers, [to_grpc, to_http]) = handshake::split(peers, service.clone(), of_clients.clone());
+    let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
+    Ok(vec![
+        http::serve(routes, select(of_http, to_http), stop.clone()),
+        listen::serve(grpc, select(listen::incoming(listeners.clients, of_clients), to_grpc), stop.clone()),
+        listen::serve(quorate_raft::service::router(peer_api.clone()), peers, stop.clone()),
+    ])
+}
