@@ -76,6 +76,20 @@ service:
   # -- Client Service annotations
   annotations: {}
 
+# -- HTTP API and console (7402): `always`, `never` or `auto`. `auto` serves them unless `networkPolicy.clients` is in
+# force, and adds the port to the client Service only if that is a `ClusterIP`
+httpApi: auto
+
+ingress:
+  # -- Host name of an Ingress for the HTTP API and the console; empty creates none
+  host: ""
+  # -- Ingress class
+  className: ""
+  # -- Secret with the certificate for `host`
+  tlsSecret: ""
+  # -- Ingress annotations. If the nodes use TLS, tell the controller that its backend does
+  annotations: {}
+
 external:
   # -- `LoadBalancer` or `NodePort`: creates one Service per pod for external clients
   type: ""
@@ -126,7 +140,7 @@ networkPolicy:
   enabled: false
   # -- NetworkPolicy `from` rules for the client port (7400); empty allows all
   clients: []
-  # -- The same for the health and metrics port (7402)
+  # -- The same for the HTTP port (7402): metrics, the HTTP API and the console
   metrics: []
 
 metrics:

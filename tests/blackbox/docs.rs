@@ -11,8 +11,10 @@ use crate::harness::pages::{bin, blocks, fenced};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
-/// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs` and this file.
-const WHOLE: [&str; 9] = [
+/// All of whose commands are run as they stand there: by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`
+/// and this file.
+const WHOLE: [&str; 10] = [
+    "docs/http.md",
     "docs/features.md",
     "docs/guide.md",
     "docs/from-rabbitmq.md",
@@ -25,7 +27,8 @@ const WHOLE: [&str; 9] = [
 ];
 /// Commands that begin like this are run by `readme.rs` and by the simulator's `sim/tests/suite/commands.rs`.
 /// Those of Kubernetes are compared with the chart by `tests/chart/suite/pages.rs`.
-const BEGINNINGS: [&str; 9] = [
+const BEGINNINGS: [&str; 10] = [
+    "curl http://localhost:7402/v1/",
     "helm ",
     "kubectl ",
     "cargo run --release -- ",
@@ -38,7 +41,8 @@ const BEGINNINGS: [&str; 9] = [
 ];
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
-const BY_HAND: [(&str, &str); 6] = [
+const BY_HAND: [(&str, &str); 7] = [
+    ("bench/http.sh", "bench/http.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
     ("bench/compare.sh", "bench/compare.sh"),
     ("bench/alone.sh", "bench/alone.sh"),

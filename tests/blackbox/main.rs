@@ -32,6 +32,7 @@ mod guide;
 mod harness;
 mod help;
 mod hostile;
+mod http_api;
 mod indirect;
 mod jwt;
 mod keep_going;

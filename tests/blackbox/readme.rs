@@ -44,6 +44,13 @@ fn the_quick_start_runs_as_written() {
     for call in calls {
         run(call, &dev.endpoints, scratch.path());
     }
+    let curls: Vec<&String> = lines.iter().filter(|line| line.starts_with("curl ")).collect();
+    assert!(curls.len() >= 3, "publish, receive and acknowledge with curl: {lines:?}");
+    for curl in curls {
+        let line = curl.replace("http://localhost:7402/", &dev.console()).replacen("curl", "curl -sf", 1);
+        let said = Command::of("sh", "", &["-c", &line]).run().ok().stdout;
+        assert!(!said.contains(r#""settled":false"#) && !said.contains(r#""messages":[]"#), "{curl}: {said}");
+    }
     dev.interrupt().ok();
 }
 

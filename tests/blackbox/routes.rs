@@ -14,7 +14,7 @@ const OPEN: [(&str, &[&str]); 3] =
 
 #[test]
 fn every_route_is_known_and_tells_strangers_no_more_than_that_the_node_is_well() {
-    let source = fs::read_to_string(root().join("node/src/edge/http.rs")).expect("the edge");
+    let source = fs::read_to_string(root().join("node/src/edge/http/health.rs")).expect("the edge");
     let offered = source.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
     let known = OPEN.iter().map(|(route, _)| *route).chain(["/metrics"]); // see `metrics.rs`
     assert_eq!(

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::harness::curl::Curl;
 use crate::harness::pages::{bin, blocks};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Node, Output, ports, s, until};
@@ -179,6 +180,23 @@ fn a_certificate_keeps_its_user_when_a_follower_forwards() {
     run("other", "queue create app-2").fails(1, &["UNAUTHENTICATED"]);
     let audit = run("app", &format!("audit -o json --token-file {token}")).ok().lines();
     assert!(audit.iter().any(|record| record["subject"] == "app-1" && record["user"] == "app"), "{audit:?}");
+}
+
+#[test]
+fn the_http_api_needs_a_certificate_and_keeps_its_user_when_a_follower_forwards() {
+    let secured = Secured::start();
+    let status = secured.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
+    let name = &status.iter().find(|node| node["role"] == "follower").expect("a follower")["name"];
+    let follower = secured.cluster.nodes().iter().find(|node| name == &node.name).expect("its node");
+    let file = |name: &str| secured.dir.join(name).display().to_string();
+    let anyone = Curl::new(&format!("https://{}", follower.http_addr)).with(&["--cacert", &file("ca.crt")]);
+    let app = anyone.with(&["--cert", &file("app.crt"), "--key", &file("app.key")]);
+    anyone.call("GET /v1/queues", "").fails(401, "client certificate");
+    let grants = r#""grants":[{"namespace":"*","pattern":"*","permissions":["admin"]}]"#;
+    app.ok("PUT /v1/users/app", format!(r#"{{"password":"long enough",{grants}}}"#));
+    assert_eq!(app.get("/v1/session")["authenticated_by"], "certificate");
+    anyone.with(&["-u", "app:long enough"]).call("GET /v1/queues", "").fails(401, "client certificate");
+    assert!(app.with(&["-u", "app:long enough"]).call("POST /v1/session", "").head.contains("; secure"));
 }
 
 #[test]

@@ -28,3 +28,10 @@ metrics:
   tokenSecret: quorate-scrape
   rules: true
   dashboards: true
+ingress:
+  host: queues.example.com
+  className: nginx
+  tlsSecret: queues-example-com
+  annotations:
+    nginx.ingress.kubernetes.io/backend-protocol: HTTPS
+    nginx.ingress.kubernetes.io/proxy-body-size: 24m

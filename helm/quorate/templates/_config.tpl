@@ -5,6 +5,9 @@ data-dir = "/var/lib/quorate/data"
 client-addr = {{ printf "%s:7400" .Values.listen | quote }}
 peer-addr = {{ printf "%s:7401" .Values.listen | quote }}
 http-addr = {{ printf "%s:7402" .Values.listen | quote }}
+{{- if not (include "quorate.servesHttpApi" .) }}
+no-http-api = true
+{{- end }}
 {{- if $tls }}
 tls-cert = "/etc/quorate/tls/tls.crt"
 tls-key = "/etc/quorate/tls/tls.key"

@@ -93,3 +93,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- end -}}
 {{ join "," $addresses }}
 {{- end -}}
+
+{{/* "true" if the nodes serve the HTTP API. By default it does not open a way around a policy that restricts clients. */}}
+{{- define "quorate.servesHttpApi" -}}
+{{- $isRestricted := and .Values.networkPolicy.enabled .Values.networkPolicy.clients -}}
+{{- if or (eq .Values.httpApi "always") (and (eq .Values.httpApi "auto") (not $isRestricted)) }}true{{ end -}}
+{{- end -}}
+
+{{/* "true" if the client Service has the HTTP port. That port also serves metrics, so it is not made public by default. */}}
+{{- define "quorate.exposesHttpApi" -}}
+{{- if or (eq .Values.httpApi "always") (and (include "quorate.servesHttpApi" .) (eq .Values.service.type "ClusterIP")) }}true{{ end -}}
+{{- end -}}

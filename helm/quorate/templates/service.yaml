@@ -19,6 +19,12 @@ spec:
       port: 7400
       targetPort: client
       appProtocol: {{ $tls | empty | ternary "kubernetes.io/h2c" "https" }}
+    {{- if include "quorate.exposesHttpApi" . }}
+    - name: http
+      port: 7402
+      targetPort: http
+      appProtocol: {{ include "quorate.scheme" . }}
+    {{- end }}
 ---
 # The names of the pods. Nodes find each other before they are ready, and by names that stay when addresses change.
 apiVersion: v1

@@ -90,6 +90,12 @@ fn completed() -> Value {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             add_parameters(path, operation);
             add_errors(method, operation);
+            // utoipa describes an optional body as one that may be `null`.
+            if let Some(schema) = operation.pointer_mut("/requestBody/content/application~1json/schema")
+                && let Some(object) = schema.pointer("/oneOf/0").cloned()
+            {
+                *schema = object;
+            }
         }
     }
     document
@@ -127,6 +133,10 @@ fn add_errors(method: &str, operation: &mut Value) {
 }
 
 #[cfg(test)]
+#[path = "../../../tests/released/check.rs"]
+mod released;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -140,6 +150,39 @@ mod tests {
         assert!(
             std::fs::read_to_string(path).unwrap() == *DOCUMENT,
             "run this test with QUORATE_GOLDEN=write"
+        );
+    }
+
+    /// Properties with their types, and the values of enums.
+    fn list_schema(name: &str, schema: &Value, found: &mut Vec<String>) {
+        for (key, property) in schema["properties"].as_object().into_iter().flatten() {
+            let kind = ["/$ref", "/oneOf/0/$ref", "/items/$ref", "/type/0", "/type"]
+                .iter()
+                .find_map(|at| property.pointer(at));
+            found.push(format!("{name}.{key}: {}", kind.and_then(Value::as_str).unwrap_or("any")));
+        }
+        found
+            .extend(schema["enum"].as_array().into_iter().flatten().map(|value| format!("{name} = {value}")));
+        for part in ["allOf", "oneOf"].iter().filter_map(|list| schema[list].as_array()).flatten() {
+            list_schema(name, part, found);
+        }
+    }
+
+    #[test]
+    fn released_routes_parameters_and_keys_are_kept() {
+        let (document, mut found) = (completed(), Vec::new());
+        for (path, methods) in operations() {
+            for (method, Accepts { query, headers, .. }) in methods {
+                found.push(format!("{method} {path}"));
+                found.extend(query.iter().chain(&headers).map(|name| format!("{method} {path} {name}")));
+            }
+        }
+        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
+            list_schema(name, schema, &mut found);
+        }
+        released::assert_kept(
+            "http",
+            found.into_iter().map(|line| line.replace("#/components/schemas/", "")),
         );
     }
 

@@ -90,8 +90,11 @@ impl Service {
             let session = read::consumer(&shard.state().read(), consumer).ok().flatten();
             if let Some(session) = session.filter(one_shot::is_finished) {
                 let detach = Detach { consumer, generation: session.generation, died: false };
-                // The caller's next command comes after it in the log, so nobody needs the reply.
-                drop(self.submit(context, detach).await);
+                // The caller need not wait: its next command comes after this one in the log. But a command
+                // that nobody awaits is not proposed.
+                if let Ok(pending) = self.submit(context, detach).await {
+                    self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(pending.answer()));
+                }
             }
         }
     }

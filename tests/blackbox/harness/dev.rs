@@ -38,6 +38,12 @@ impl Dev {
         Command::new(&self.endpoints, args).run()
     }
 
+    /// The address of the console, as it prints it.
+    pub fn console(&self) -> String {
+        let address = |line: &str| line.strip_prefix("console and HTTP API at ").map(str::to_owned);
+        until("the console's address", s(10), || self.running.complained().lines().find_map(address))
+    }
+
     /// Its standard output so far.
     pub fn said(&self) -> String {
         self.running.said()

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod command;
+pub mod curl;
 mod dev;
 mod disk;
 pub mod frames;

@@ -95,16 +95,13 @@ fn is_like(line: &str, written: &str) -> bool {
     let first = parts.next().unwrap_or_default().trim_end_matches(' ');
     let Some(after) = rest.strip_prefix(first) else { return false };
     rest = after;
-    let mut open = false;
+    let mut parts: Vec<&str> = parts.map(str::trim).collect();
+    let Some(last) = parts.pop() else { return rest.trim().is_empty() };
     for part in parts {
-        open = true;
-        match rest.find(part.trim()) {
-            Some(at) => rest = &rest[at + part.trim().len()..],
+        match rest.find(part) {
+            Some(at) => rest = &rest[at + part.len()..],
             None => return false,
         }
-        if !part.trim().is_empty() {
-            open = false;
-        }
     }
-    open || rest.trim().is_empty()
+    rest.ends_with(last)
 }

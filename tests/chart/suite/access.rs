@@ -151,3 +151,38 @@ fn the_notes_warn_of_what_is_not_secured() {
     assert!(notes(example("single")).contains("lost with it"));
     assert!(notes(Release::new("rel").set(&["bootstrap.enabled=false"])).contains("will not form one"));
 }
+
+#[test]
+fn the_http_api_opens_no_new_way_in_unless_it_is_asked_for() {
+    let served_and_exposed = |values: &[&str]| {
+        let objects = example("default").set(values).objects();
+        let config = find(&objects, "ConfigMap", "rel-quorate").text("/data/quorate.toml").to_owned();
+        let ports = find(&objects, "Service", "rel-quorate").list("/spec/ports");
+        (!config.contains("no-http-api"), ports.iter().any(|port| port["port"] == 7402))
+    };
+    let restricted = ["networkPolicy.enabled=true", "networkPolicy.clients[0].podSelector.matchLabels.a=b"];
+    assert_eq!(served_and_exposed(&[]), (true, true));
+    assert_eq!(served_and_exposed(&["service.type=LoadBalancer"]), (true, false));
+    assert_eq!(served_and_exposed(&restricted), (false, false));
+    assert_eq!(served_and_exposed(&[restricted[0], restricted[1], "httpApi=always"]), (true, true));
+    assert_eq!(served_and_exposed(&["httpApi=never"]), (false, false));
+}
+
+#[test]
+fn the_ingress_leads_to_the_api_and_every_file_of_the_console() {
+    let objects = example("production").objects();
+    let paths = only(&objects, "Ingress").list("/spec/rules/0/http/paths");
+    let files = std::fs::read_dir(root().join("node/console/dist")).expect("the console");
+    let served =
+        files.map(|file| format!("/{}", file.unwrap().file_name().display()).replace("index.html", ""));
+    for path in served.chain(["/v1".to_owned()]) {
+        let rule = paths.iter().find(|rule| rule["path"] == path).unwrap_or_else(|| panic!("{path}"));
+        let service = find(&objects, "Service", rule["backend"]["service"]["name"].as_str().unwrap());
+        assert!(
+            service
+                .list("/spec/ports")
+                .iter()
+                .any(|port| port["name"] == rule["backend"]["service"]["port"]["name"])
+        );
+    }
+}

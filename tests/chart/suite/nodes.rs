@@ -161,13 +161,14 @@ fn the_chart_knows_every_setting_of_the_program() {
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");
     /// The chart sets them itself, from other values.
-    const OWN: [&str; 16] = [
+    const OWN: [&str; 17] = [
         "name",
         "pod-uid",
         "data-dir",
         "client-addr",
         "peer-addr",
         "http-addr",
+        "no-http-api",
         "advertise-client-addr",
         "advertise-peer-addr",
         "bootstrap",

@@ -1,6 +1,6 @@
-//! Formatting, Clippy, rustdoc and licences.
+//! Formatting, Clippy, rustdoc, the console's checks and licences.
 
-use crate::run::{PRODUCT, SIMULATOR, cargo, step};
+use crate::run::{PRODUCT, SIMULATOR, cargo, command, root, run, step};
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
 /// Warnings are errors. Pages may link to private items, except the client's, whose crate denies that itself.
@@ -21,6 +21,13 @@ pub fn lint() -> bool {
             each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"])
         })
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
+        && step("console", console)
+}
+
+/// Lints and type-checks the console, and compares its committed bundle with a fresh build.
+fn console() -> bool {
+    let npm = |args: &str| run(command("npm").args(args.split(' ')).current_dir(root().join("node/console")));
+    npm("ci --no-audit --no-fund") && npm("run check")
 }
 
 /// What the full tier checks besides.

@@ -3,11 +3,13 @@
 use crate::run::{cargo, command, run, succeeds};
 
 /// A Debian package, and a shell test for it.
-const PACKAGES: [(&str, &str); 6] = [
+const PACKAGES: [(&str, &str); 8] = [
     ("bubblewrap", "command -v bwrap"),
+    ("chromium", "command -v chromium"),
     ("curl", "command -v curl"),
     ("g++", "command -v c++"),
     ("iproute2", "command -v ip"),
+    ("npm", "command -v npm"),
     ("postgresql", "ls /usr/lib/postgresql/*/bin/postgres"),
     ("prometheus", "command -v prometheus && command -v promtool"),
 ];

@@ -30,6 +30,8 @@ pub struct RawBody<const MAX: usize> {
     _memory: Option<OwnedSemaphorePermit>,
 }
 
+/// The body of a request without messages.
+pub type SettingsBody = RawBody<SETTINGS_BYTES_MAX>;
 /// The body of a request that publishes.
 pub type MessagesBody = RawBody<MESSAGES_BYTES_MAX>;
 
@@ -92,14 +94,19 @@ fn too_slow(received: usize) -> Problem {
     problem.action("send smaller requests, or use a faster connection")
 }
 
-/// A JSON body, whatever its content type says: `curl -d` calls everything a form. No body means `{}`.
+/// A JSON object, whatever its content type says: `curl -d` calls everything a form. No body means `{}`.
 pub struct JsonBody<T>(pub T);
 
 impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, node: &Node) -> Result<Self> {
-        parse_json(&RawBody::<SETTINGS_BYTES_MAX>::from_request(request, node).await?.bytes).map(Self)
+        let body = SettingsBody::from_request(request, node).await?;
+        // serde would take an array for a struct's fields, so `[]` would mean "no conditions".
+        if text::without_bom(&body.bytes).is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"[")) {
+            return Err(Problem::field("body", "must be a JSON object"));
+        }
+        parse_json(&body.bytes).map(Self)
     }
 }
 

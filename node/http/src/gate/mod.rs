@@ -64,16 +64,25 @@ impl Gate {
         let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
         accepts.map_or(Ok(()), |accepts| accepts.check(&request))?;
-        if self.node.is_follower() && !LOCAL.contains(&path) {
-            // This node answers the expectation when it reads the body.
-            request.headers_mut().remove(EXPECT);
-            request = match Box::pin(self.node.forward(request)).await {
-                Forwarded::Answered(response) => return relay(response.map(Body::new)).await,
-                Forwarded::Kept(request) => request.map(Body::new),
-                Forwarded::Lost(lost) => return Err(lost.into()),
-            };
+        if !self.node.is_follower() {
+            return Ok(next.run(request).await);
         }
-        Ok(next.run(request).await)
+        if LOCAL.contains(&path) {
+            let (head, _) = request.into_parts();
+            let response = next.clone().run(Request::from_parts(head.clone(), Body::empty())).await;
+            // Only the leader can say that credentials are invalid.
+            if response.extensions().get() != Some(&Reason::NotLeader) {
+                return Ok(response);
+            }
+            request = Request::from_parts(head, Body::empty());
+        }
+        // This node answers the expectation when it reads the body.
+        request.headers_mut().remove(EXPECT);
+        match Box::pin(self.node.forward(request)).await {
+            Forwarded::Answered(response) => relay(response.map(Body::new)).await,
+            Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
+            Forwarded::Lost(lost) => Err(lost.into()),
+        }
     }
 
     /// The follower that forwarded a request has made these checks, with the client's own connection.

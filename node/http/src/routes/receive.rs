@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 
 use super::Routes;
 use super::subscriptions::Source;
-use crate::extract::{Caller, JsonBody, Path};
+use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
 use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
@@ -147,11 +147,7 @@ struct Settled {
 /// succeeds or fails on its own.
 #[utoipa::path(post, path = "/v1/queues/{queue}/settle", tag = "messages", params(NeedlessKey),
     request_body = Settlements, responses((status = OK, description = "A result for each lease.", body = Settled)))]
-async fn settle(
-    caller: Caller,
-    Path(queue): Path<String>,
-    body: JsonBody<Settlements>,
-) -> Result<Json<Settled>> {
+async fn settle(caller: Caller, Path(queue): Path<String>, body: SettingsBody) -> Result<Json<Settled>> {
     settle_in(caller, Path((queue, "default".into())), body).await
 }
 
@@ -162,8 +158,9 @@ async fn settle(
 async fn settle_in(
     caller: Caller,
     Path((queue, subscription)): Source,
-    JsonBody(Settlements(all)): JsonBody<Settlements>,
+    body: SettingsBody,
 ) -> Result<Json<Settled>> {
+    let Settlements(all) = parse_json(&body.bytes)?;
     if let Some(other) =
         all.iter().find(|one| one.lease.queue != queue || one.lease.subscription != subscription)
     {

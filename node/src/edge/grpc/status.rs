@@ -270,7 +270,8 @@ mod tests {
         ];
         let refusals = refusals();
         let refusals = refusals.iter().map(|refusal| refusal as &dyn Describe);
-        others.into_iter().chain(refusals).map(Describe::describe).collect()
+        let of_http = Description::new(Reason::UnknownKey, "no such key");
+        others.into_iter().chain(refusals).map(Describe::describe).chain([of_http]).collect()
     }
 
     /// What stands between two `|`, of rows like this one: `| reason | status | details | …`.

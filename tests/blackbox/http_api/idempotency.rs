@@ -1,0 +1,73 @@
+//! `Idempotency-Key`.
+
+use serde_json::json;
+
+use super::{admin_token, single, stats, user, with_token};
+use crate::harness::{s, until};
+
+const PUBLISH: &str = "POST /v1/queues/q/messages";
+
+#[test]
+fn a_repeat_gets_the_first_response_although_it_would_now_be_rejected() {
+    let (cluster, api) = single(&[], r#"{"max_length":1}"#);
+    let (a, b) = (api.header("Idempotency-Key: a"), api.header("Idempotency-Key: b"));
+    let (first, again) = (a.call(PUBLISH, "x"), a.call(PUBLISH, "x"));
+    assert_eq!((again.status, &again.body), (201, &first.body));
+    assert!(again.head.contains("idempotency-replayed: true") && !first.head.contains("replayed"));
+    a.call(PUBLISH, "y").fails(422, "different request");
+    a.header("Quorate-Key: k").call(PUBLISH, "x").fails(422, "different request");
+
+    b.call(PUBLISH, "z").fails(409, "QUEUE_FULL");
+    api.ok("POST /v1/queues/q/purge", "");
+    assert_eq!(b.ok(PUBLISH, "z")["position"], 2, "a rejected request leaves its key unused");
+
+    let create = api.header("Idempotency-Key: c").header("If-None-Match: *");
+    assert_eq!(create.ok("PUT /v1/kv/k", "v"), create.ok("PUT /v1/kv/k", "v"));
+    api.header("If-None-Match: *").call("PUT /v1/kv/k", "v").fails(412, "PRECONDITION_FAILED");
+    assert_eq!(cluster.quorate(&["kv", "list", "-o", "json"]).ok().lines().len(), 1, "records are hidden");
+    api.call("PUT /v1/kv/%F4%8F%BF%BFonce/0", "v").fails(400, "reserved");
+    a.call("POST /v1/queues/q/receive", "").fails(422, "not supported");
+}
+
+#[test]
+fn each_user_has_its_own_keys_and_gains_no_permission() {
+    let (_cluster, api) = single(&[], "");
+    let admin = with_token(&api, &admin_token(&api));
+    let may_publish = json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
+    let ada = user(&api, &admin, "ada", &may_publish).header("Idempotency-Key: same");
+    assert_eq!(admin.header("Idempotency-Key: same").ok(PUBLISH, "x")["position"], 1);
+    assert_eq!(ada.ok(PUBLISH, "x")["position"], 2);
+    for part in [
+        r#"{"put":[{"key":"k","value":"v"}]}"#,
+        r#"{"require":[{"key":"k","version":0}]}"#,
+        r#"{"settle":[{"lease":"q:1:1"}]}"#,
+        r#"{"cancel":[{"queue":"q","position":1}]}"#,
+        r#"{"take_parked":[{"queue":"q","position":1}]}"#,
+        r#"{"publish":[{"queue":"other","message":{"body":""}}]}"#,
+        r#"{"publish":[{"message":{"subject":"a.b","body":""}}]}"#,
+    ] {
+        ada.call("POST /v1/transact", part).fails(403, "PERMISSION_DENIED");
+    }
+}
+
+#[test]
+fn a_key_is_forgotten_after_the_window() {
+    let (_cluster, api) = single(&["--idempotency-window", "1s"], "");
+    let keyed = api.header("Idempotency-Key: a");
+    keyed.ok(PUBLISH, "x");
+    let usage = || api.get("/v1/namespaces")["namespaces"][0].take();
+    until("the record and its session", s(30), || {
+        (usage()["keys"] == 0 && usage()["producers"] == 0).then_some(())
+    });
+    assert_eq!(keyed.ok(PUBLISH, "x")["position"], 2);
+}
+
+#[test]
+fn keys_hold_beyond_the_receipts_of_one_session_and_when_they_race() {
+    let (_cluster, api) = single(&[], "");
+    let requests = (0..4200).map(|nth| (vec![format!("Idempotency-Key: {}", nth / 2)], "x".to_owned()));
+    let receipts = api.post_all("/v1/queues/q/messages", requests);
+    assert!(receipts.chunks(2).all(|pair| pair[0]["position"].is_u64() && pair[0] == pair[1]));
+    assert_eq!(stats(&api)["published"], 2100);
+    assert_eq!(api.header("Idempotency-Key: 0").ok(PUBLISH, "x"), receipts[0]);
+}

@@ -1,0 +1,119 @@
+//! Oversized, deeply nested and slow requests, and the limits that all protocols share.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use super::{BATCH, admin_token, api_of, single, stats, with_token};
+use crate::harness::{Cluster, Node, s, until};
+
+const PUBLISH: &str = "POST /v1/queues/q/messages";
+
+fn open(node: &Node, bytes: &str) -> TcpStream {
+    let mut connection = TcpStream::connect(&node.http_addr).unwrap();
+    connection.set_read_timeout(Some(s(60))).unwrap();
+    connection.write_all(bytes.as_bytes()).unwrap();
+    connection
+}
+
+fn head(request: &str, length: usize) -> String {
+    format!("{request} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n")
+}
+
+fn status_line(mut connection: &TcpStream) -> String {
+    let mut line = [0; 12];
+    connection
+        .read_exact(&mut line)
+        .map_or_else(|error| error.kind().to_string(), |()| String::from_utf8_lossy(&line).into())
+}
+
+fn peak_mib(node: &Node) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let kib = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    kib.unwrap() / 1024
+}
+
+#[test]
+fn hostile_bodies_are_rejected_in_bounded_memory() {
+    let (cluster, api) = single(&[], "");
+    let node = &cluster.nodes()[0];
+    let before = peak_mib(node);
+    assert_eq!(status_line(&open(node, &head(PUBLISH, 1 << 40))), "HTTP/1.1 413", "before the body is sent");
+    api.header("Transfer-Encoding: chunked")
+        .call("PUT /v1/kv/k", vec![b'x'; 70_000])
+        .fails(413, "65536 bytes");
+    let nested = format!("{}{}", "[".repeat(200_000), "]".repeat(200_000));
+    api.call("PUT /v1/queues/deep", &nested).fails(400, "INVALID");
+    api.header(BATCH).call(PUBLISH, format!(r#"{{"messages":[{{"json":{nested}}}]}}"#)).fails(400, "nested");
+    let many = |item: &str| format!("{item},").repeat((20 << 20) / (item.len() + 1));
+    api.header(BATCH)
+        .call(PUBLISH, format!(r#"{{"messages":[{}]}}"#, many("{}")))
+        .fails(400, "more than 1024");
+    api.call("POST /v1/transact", format!(r#"{{"require":[{}]}}"#, many("{}"))).fails(400, "more than 256");
+    let headers = format!(r#"{{"messages":[{{"headers":{{"a":[{}]}}}}]}}"#, many(r#""""#));
+    api.header(BATCH).call(PUBLISH, headers).fails(400, "more than 96");
+    assert!(peak_mib(node) < before + 100, "from {before} to {} MiB", peak_mib(node));
+    assert_eq!(stats(&api)["published"], 0);
+}
+
+#[test]
+fn the_largest_message_passes_a_follower_both_ways() {
+    let cluster = Cluster::start(3, &[]);
+    let api = api_of(&cluster, cluster.follower());
+    api.ok("PUT /v1/queues/q", "");
+    let body = "0123456789abcdef".repeat(1 << 20);
+    api.ok(PUBLISH, &body);
+    assert!(api.call("GET /v1/queues/q/messages/1/body", "").body == body);
+    api.call(PUBLISH, body + "x").fails(400, "body");
+}
+
+#[test]
+fn stalled_requests_are_cut_off_and_hold_up_nobody() {
+    let cluster = Cluster::start(3, &[]);
+    let nodes = [cluster.leader(), cluster.follower()];
+    let api = api_of(&cluster, nodes[1]);
+    api.ok("PUT /v1/queues/q", "");
+    let stall = |bytes: &str| nodes.map(|node| open(&cluster.nodes()[node], bytes));
+    let (heads, bodies) =
+        (stall("POST /v1/queues/q/messages HTTP/1.1\r\nho"), stall(&(head(PUBLISH, 20 << 20) + "x")));
+    api.ok(PUBLISH, "meanwhile");
+    assert_eq!(bodies.each_ref().map(status_line), ["HTTP/1.1 408"; 2]);
+    assert_eq!(heads.each_ref().map(status_line), ["unexpected end of file"; 2]);
+    assert_eq!(stats(&api)["published"], 1);
+}
+
+#[test]
+fn long_polls_count_as_client_connections_and_leave_the_probes_alone() {
+    let (cluster, api) = single(&["--client-connections-max", "80"], "");
+    let (node, poll) = (&cluster.nodes()[0], head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#);
+    let mut polls = Vec::new();
+    until("the limit", s(60), || {
+        polls.extend((0..8).map(|_| open(node, &poll)));
+        (api.call("GET /v1/queues", "").status == 429).then_some(())
+    });
+    assert!(polls.len() >= 80);
+    assert_eq!(node.get("/readyz").0, 200);
+    drop(polls);
+    until("free slots", s(30), || (api.call("GET /v1/queues", "").status == 200).then_some(()));
+}
+
+#[test]
+fn quotas_and_the_audit_log_hold_through_a_follower() {
+    let cluster = Cluster::start(3, &[]);
+    let api = api_of(&cluster, cluster.follower());
+    let admin = with_token(&api, &admin_token(&api));
+    admin.ok("PUT /v1/namespaces/shop", r#"{"connections":1,"messages_per_second":1}"#);
+    admin.ok("PUT /v1/queues/q?namespace=shop", "");
+    let records = admin.get("/v1/audit?user=root")["records"].take();
+    assert_eq!(records.as_array().unwrap().last().unwrap()["action"], "create-queue");
+
+    let (waiting, receive) = (admin.clone(), "POST /v1/queues/q/receive?namespace=shop");
+    let poll = std::thread::spawn(move || waiting.ok(receive, r#"{"wait_ms":60000}"#));
+    until("the poll", s(30), || admin.get("/v1/consumers?namespace=shop")["consumers"].get(0).cloned());
+    admin.call(receive, "").fails(409, "QUOTA_REACHED");
+    let batch = format!(r#"{{"messages":[{}]}}"#, [r#"{"body":""}"#; 100].join(","));
+    admin.header(BATCH).ok("POST /v1/queues/q/messages?namespace=shop", batch);
+    admin.call("POST /v1/queues/q/messages?namespace=shop", "x").fails(429, "rate limit");
+    poll.join().unwrap();
+}

@@ -1,0 +1,92 @@
+//! Suites in other languages: schemathesis against the OpenAPI description, and the console in a browser.
+
+use std::path::Path;
+
+use super::{admin_token, api_of, with_token};
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, Command, QUORATE, python, root, s};
+
+/// Most cases name things that exist, so that they get past the 404.
+const CONFIG: &str = r#"
+[dictionaries.queues]
+values = ["q", "keyed"]
+[dictionaries.subscriptions]
+values = ["default"]
+[dictionaries.namespaces]
+values = ["default"]
+[dictionaries.waits]
+values = [0, 1, 60001]
+[parameters]
+"path.queue" = { dictionary = "queues", probability = 0.8 }
+"path.subscription" = { dictionary = "subscriptions", probability = 0.8 }
+"query.namespace" = { dictionary = "namespaces", probability = 0.9 }
+"query.wait_ms" = { dictionary = "waits" }
+"body.wait_ms" = { dictionary = "waits" }
+"query.follow" = false
+"#;
+
+const CHECKS: &str =
+    "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
+
+/// Returns how many cases it tried.
+fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
+    let program =
+        python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis").with_file_name("st");
+    std::fs::write(dir.join("schemathesis.toml"), CONFIG).unwrap();
+    let url = api.url("/v1/openapi.json");
+    let args = [&["run", &url, "--checks", CHECKS, "--no-color", "--suppress-health-check", "all"], options]
+        .concat();
+    let ran = Command::of(program.to_str().unwrap(), "", &args).current_dir(dir).timeout(s(1200)).run().ok();
+    let line = ran.stdout.lines().find(|line| line.contains(" generated")).expect("a summary");
+    println!("{line}");
+    line.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+#[test]
+#[ignore = "full tier: slow, and installs schemathesis"]
+fn generated_requests_get_only_documented_answers() {
+    let cluster = Cluster::start(3, &[]);
+    let api = api_of(&cluster, cluster.follower());
+    let token = admin_token(&api);
+    let admin = with_token(&api, &token);
+    for (queue, settings) in
+        [("q", r#"{"trace_bytes":65536,"routes":[">"]}"#), ("keyed", r#"{"order":"key"}"#)]
+    {
+        admin.ok(&format!("PUT /v1/queues/{queue}"), settings);
+        admin.ok(&format!("POST /v1/queues/{queue}/messages"), "x");
+    }
+    let header = format!("Authorization: Bearer {token}");
+    // These would take the queues away from the other cases, or rightly cause a 503 for a moment.
+    let last = "delete_queue|delete_subscription|transfer_leader|remove_member|drain";
+    let run = |options: &[&str]| fuzz(cluster.dir(), &api, options);
+    let cases = run(&[
+        "--phases",
+        "coverage,fuzzing",
+        "-n",
+        "100",
+        "-H",
+        &header,
+        "--exclude-operation-id-regex",
+        last,
+    ]) + run(&["--phases", "fuzzing", "-n", "20"])
+        + run(&[
+            "--phases",
+            "fuzzing",
+            "-n",
+            "20",
+            "-H",
+            &header,
+            "--include-operation-id-regex",
+            "delete_|remove_|drain",
+        ]);
+    assert!(cases >= 10_000, "{cases} cases");
+}
+
+#[test]
+#[ignore = "full tier: needs Chromium and Node.js"]
+fn the_console_works_in_a_browser() {
+    for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "e2e"]] {
+        let npm = Command::of("npm", "", args).current_dir(&root().join("node/console"));
+        npm.env("QUORATE_BIN", Path::new(QUORATE)).timeout(s(1200)).run().ok();
+    }
+}

@@ -1,0 +1,194 @@
+//! Every route in the OpenAPI description needs the permission that its row here names, through a follower.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{admin_token, api_of, user, with_token};
+use crate::harness::curl::{Curl, Reply};
+use crate::harness::{Cluster, s, until};
+use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, User};
+
+#[derive(Clone, Copy)]
+enum Needs {
+    Anyone,
+    User,
+    /// Any user gets an answer, which shows only what the user has a grant for.
+    Filtered,
+    AnyGrant,
+    Grant(&'static str),
+    Admin,
+}
+
+const PERMISSIONS: [&str; 5] = ["publish", "consume", "peek", "redrive", "manage"];
+const EVENT: &str = r#"{"specversion":"1.0","id":"1","source":"s","type":"t"}"#;
+const SCHEDULE: &str = r#"{"cron":"0 0 1 1 *","queue":"q","message":{"body":""}}"#;
+
+#[rustfmt::skip]
+const ROUTES: &[(&str, &str, Needs)] = &[
+    ("GET /v1/openapi.json", "", Anyone),
+    ("GET /v1/cluster", "", User),
+    ("GET /v1/session", "", User),
+    ("POST /v1/session", "", User),
+    ("DELETE /v1/session", "", User),
+    ("GET /v1/queues", "", Filtered),
+    ("GET /v1/overview", "", Filtered),
+    ("GET /v1/rates", "", Filtered),
+    ("GET /v1/consumers", "", Filtered),
+    ("GET /v1/namespaces", "", Filtered),
+    ("GET /v1/queues/{queue}", "", AnyGrant),
+    ("GET /v1/queues/{queue}/subscriptions", "", AnyGrant),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}", "", AnyGrant),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}/explain", "", AnyGrant),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}/consumers", "", AnyGrant),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}/rates", "", AnyGrant),
+    ("GET /v1/schedules", "", AnyGrant),
+    ("POST /v1/queues/{queue}/messages", "x", Grant("publish")),
+    ("POST /v1/queues/{queue}/events", EVENT, Grant("publish")),
+    ("POST /v1/publish/{subject}", "x", Grant("publish")),
+    ("POST /v1/transact", r#"{"put":[{"key":"k","value":""}]}"#, Grant("publish")),
+    ("PUT /v1/kv/{key}", "x", Grant("publish")),
+    ("DELETE /v1/kv/{key}", "", Grant("publish")),
+    ("PUT /v1/schedules/{schedule}", SCHEDULE, Grant("publish")),
+    ("DELETE /v1/schedules/{schedule}", "", Grant("publish")),
+    ("POST /v1/queues/{queue}/receive", "", Grant("consume")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/receive", "", Grant("consume")),
+    ("POST /v1/queues/{queue}/settle", r#"[{"lease":"q:1:1"}]"#, Grant("consume")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/settle", r#"[{"lease":"q:1:1"}]"#, Grant("consume")),
+    ("GET /v1/queues/{queue}/messages", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}/messages", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/subscriptions/{subscription}/parked", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/messages/{position}", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/messages/{position}/body", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/messages/{position}/trace", "", Grant("peek")),
+    ("GET /v1/kv", "", Grant("peek")),
+    ("GET /v1/kv/{key}", "", Grant("peek")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", "", Grant("redrive")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/parked/discard", "", Grant("redrive")),
+    ("GET /v1/producers", "", Grant("manage")),
+    ("PATCH /v1/queues/{queue}/messages/{position}", r#"{"deliver_at":"2001-01-01T00:00:00Z"}"#, Grant("manage")),
+    ("DELETE /v1/queues/{queue}/messages/{position}", "", Grant("manage")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/pause", "", Grant("manage")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/resume", "", Grant("manage")),
+    ("POST /v1/queues/{queue}/subscriptions/{subscription}/seek", r#"{"to":"latest"}"#, Grant("manage")),
+    ("PUT /v1/queues/{queue}/subscriptions/{subscription}", "", Grant("manage")),
+    ("DELETE /v1/queues/{queue}/subscriptions/{subscription}", "", Grant("manage")),
+    ("POST /v1/queues/{queue}/purge", "", Grant("manage")),
+    ("PUT /v1/queues/{queue}", "", Grant("manage")),
+    ("DELETE /v1/queues/{queue}", "", Grant("manage")),
+    ("GET /v1/audit", "", Admin),
+    ("POST /v1/cluster/leader", "", Admin),
+    ("PATCH /v1/cluster/members/{member}", r#"{"drained":false}"#, Admin),
+    ("DELETE /v1/cluster/members/{member}", "", Admin),
+    ("PUT /v1/namespaces/{name}", "", Admin),
+    ("DELETE /v1/namespaces/{name}", "", Admin),
+    ("GET /v1/users", "", Admin),
+    ("PUT /v1/users/{user}", "", Admin),
+    ("GET /v1/users/{user}", "", Admin),
+    ("PATCH /v1/users/{user}", r#"{"password":"long enough"}"#, Admin),
+    ("POST /v1/users/{user}/tokens", r#"{"name":"t"}"#, Admin),
+    ("DELETE /v1/users/{user}/tokens/{token}", "", Admin),
+    ("DELETE /v1/users/{user}", "", Admin),
+];
+
+fn call(api: &Curl, route: &str, body: &str) -> Reply {
+    let part = |part: &str| match part {
+        "{queue}" => "q".to_owned(),
+        "{subscription}" => "default".into(),
+        "{position}" => "1".into(),
+        _ => part.replace(['{', '}'], ""),
+    };
+    let api =
+        if body == EVENT { api.header("Content-Type: application/cloudevents+json") } else { api.clone() };
+    api.call(&route.split('/').map(part).collect::<Vec<_>>().join("/"), body)
+}
+
+fn grants(namespace: &str, permissions: &[&str]) -> Value {
+    let grant = |resource: &str, pattern: &str, allowed: &[&str]| {
+        let given: Vec<_> = permissions.iter().filter(|one| allowed.contains(one)).collect();
+        let grant =
+            json!({ "namespace": namespace, "resource": resource, "pattern": pattern, "permissions": given });
+        (!given.is_empty()).then_some(grant)
+    };
+    let all = [
+        grant("queue", "*", &PERMISSIONS),
+        grant("subject", ">", &["publish"]),
+        grant("key", "*", &["publish", "peek"]),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+/// The routes of a description.
+fn described(api: &Curl) -> BTreeSet<String> {
+    let paths = api.get("/v1/openapi.json")["paths"].take();
+    let routes = paths.as_object().unwrap().iter().flat_map(|(path, item)| {
+        item.as_object().unwrap().keys().map(move |method| format!("{} {path}", method.to_uppercase()))
+    });
+    routes.collect()
+}
+
+/// Gives the filtered routes something to show.
+fn make_busy(admin: &Curl) {
+    admin.ok("PUT /v1/queues/q", r#"{"trace_bytes":65536,"routes":["subject"],"lease_ms":600000}"#);
+    admin.ok("POST /v1/queues/q/messages", "x");
+    admin.ok("POST /v1/queues/q/receive", "");
+    until("a sample", s(30), || shows_something(&admin.get("/v1/rates")).then_some(()));
+}
+
+fn shows_something(answer: &Value) -> bool {
+    let answer = answer.to_string();
+    ["\"q\"", "\"default\"", "\"length\":1"].iter().any(|sign| answer.contains(sign))
+}
+
+#[test]
+fn every_route_needs_its_permission() {
+    let cluster = Cluster::start(3, &[]);
+    let api = api_of(&cluster, cluster.follower());
+    assert_eq!(
+        ROUTES.iter().map(|(route, ..)| (*route).to_owned()).collect::<BTreeSet<_>>(),
+        described(&api)
+    );
+    let admin = with_token(&api, &admin_token(&api));
+    make_busy(&admin);
+    let stranger = user(&api, &admin, "stranger", &grants("elsewhere", &PERMISSIONS));
+    let all = user(&api, &admin, "all", &grants("default", &PERMISSIONS));
+    let with_and_without = BTreeMap::from(PERMISSIONS.map(|one| {
+        let others: Vec<&str> = PERMISSIONS.into_iter().filter(|other| *other != one).collect();
+        let with = user(&api, &admin, one, &grants("default", &[one]));
+        (one, (with, user(&api, &admin, &format!("no-{one}"), &grants("default", &others))))
+    }));
+    for &(route, body, needs) in ROUTES {
+        let (allowed, denied) = match needs {
+            Anyone => (&api, vec![]),
+            User | Filtered => (&stranger, vec![]),
+            AnyGrant => (&with_and_without["redrive"].0, vec![&stranger]),
+            Grant(one) => (&with_and_without[one].0, vec![&stranger, &with_and_without[one].1]),
+            Admin => (&admin, vec![&all]),
+        };
+        if !matches!(needs, Anyone) {
+            assert_eq!(call(&api, route, body).status, 401, "{route}");
+        }
+        denied.into_iter().for_each(|caller| assert_eq!(call(caller, route, body).status, 403, "{route}"));
+        // With a leader's change, the later rows would have to wait for it.
+        let body = if route.ends_with("/leader") { r#"{"to":"nobody"}"# } else { body };
+        let reply = call(allowed, route, body);
+        assert!(matches!(reply.status, 200..300 | 404 | 409), "{route}: {reply:?}");
+        if matches!(needs, Filtered) {
+            assert!(
+                !shows_something(&reply.json()) && shows_something(&call(&all, route, body).json()),
+                "{route}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_selection_by_reason_needs_both_peek_and_redrive() {
+    let (_cluster, api) = super::single(&[], "");
+    let admin = with_token(&api, &admin_token(&api));
+    let statuses = [&["peek"][..], &["redrive"], &["peek", "redrive"]].map(|permissions| {
+        let caller = user(&api, &admin, &permissions.concat(), &grants("default", permissions));
+        caller.call("POST /v1/queues/q/subscriptions/default/parked/discard", r#"{"reason":""}"#).status
+    });
+    assert_eq!(statuses, [403, 403, 200]);
+}

@@ -1,0 +1,106 @@
+//! One-shot receives and their leases.
+
+use std::thread::sleep;
+
+use serde_json::{Value, json};
+
+use super::{api_of, each, single, stats};
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, s, until};
+
+fn publish(api: &Curl, count: usize) {
+    (1..=count).for_each(|nth| _ = api.ok("POST /v1/queues/q/messages", nth.to_string()));
+}
+
+fn receive(api: &Curl, request: &str) -> Value {
+    api.ok("POST /v1/queues/q/receive", request)["messages"].take()
+}
+
+fn settle(api: &Curl, leases: &Value) -> Value {
+    api.ok("POST /v1/queues/q/settle", leases.to_string())["results"].take()
+}
+
+fn no_consumers(api: &Curl) {
+    until("the end of the sessions", s(30), || (stats(api)["consumers"] == 0).then_some(()));
+}
+
+#[test]
+fn a_lease_outlives_its_request_and_its_leader() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (leader, api) = (cluster.leader(), api_of(&cluster, cluster.follower()));
+    api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
+    publish(&api, 3);
+    let held = receive(&api, r#"{"count":2}"#);
+    assert_eq!(each(&held, "body"), ["1", "2"]);
+    // Longer than a session without a stream would last.
+    sleep(s(2));
+    cluster.kill(leader);
+    until("a new leader", s(30), || (api.call("GET /v1/queues/q", "").status == 200).then_some(()));
+    sleep(s(2));
+    assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["3"]);
+    let results = settle(
+        &api,
+        &json!([{ "lease": held[0]["lease"] }, { "lease": "q:2:77" }, { "lease": held[1]["lease"] }]),
+    );
+    assert_eq!(each(&results, "settled"), [true, false, true]);
+    assert_eq!(results[1]["error"]["reason"], "STALE_LEASE");
+    assert_eq!((&stats(&api)["acknowledged"], &stats(&api)["consumers"]), (&json!(2), &json!(1)));
+}
+
+#[test]
+fn an_expired_lease_counts_an_attempt_and_its_session_ends() {
+    let (_cluster, api) = single(&[], r#"{"lease_ms":600000,"max_attempts":2,"backoff_first_ms":1}"#);
+    publish(&api, 1);
+    let first = receive(&api, r#"{"lease_ms":1500}"#);
+    let second = receive(&api, r#"{"wait_ms":30000}"#);
+    assert_eq!((&first[0]["attempt"], &second[0]["attempt"]), (&json!(1), &json!(2)));
+    let results = settle(
+        &api,
+        &json!([{ "lease": first[0]["lease"] }, { "lease": second[0]["lease"], "outcome": "retry" }]),
+    );
+    assert_eq!((&results[0]["settled"], &results[1]["instead"]), (&json!(false), &json!("parked")));
+    no_consumers(&api);
+}
+
+#[test]
+fn in_total_order_the_next_receiver_gets_its_turn_with_the_settle() {
+    let (_cluster, api) = single(&[], r#"{"order":"total"}"#);
+    publish(&api, 3);
+    let first = receive(&api, "");
+    assert_eq!(receive(&api, ""), json!([]), "nothing overtakes a held message");
+    settle(&api, &json!([{ "lease": first[0]["lease"] }]));
+    let second = receive(&api, "");
+    api.ok("POST /v1/transact", json!({ "settle": [{ "lease": second[0]["lease"] }] }).to_string());
+    assert_eq!(each(&receive(&api, ""), "body"), ["3"]);
+}
+
+#[test]
+fn a_long_poll_that_was_abandoned_takes_no_message() {
+    let cluster = Cluster::start(3, &[]);
+    let api = api_of(&cluster, cluster.follower());
+    api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
+    assert_eq!(api.with(&["-m", "1"]).call("POST /v1/queues/q/receive", r#"{"wait_ms":60000}"#).status, 0);
+    no_consumers(&api);
+    publish(&api, 1);
+    assert_eq!(each(&receive(&api, ""), "attempt"), [1]);
+}
+
+#[test]
+fn auto_ack_leaves_nothing_to_settle() {
+    let (_cluster, api) = single(&[], r#"{"auto_ack":true}"#);
+    publish(&api, 2);
+    assert_eq!(each(&receive(&api, r#"{"count":5}"#), "lease"), [Value::Null, Value::Null]);
+    assert_eq!(stats(&api)["acknowledged"], 2);
+    no_consumers(&api);
+}
+
+#[test]
+fn a_settle_names_leases_of_its_own_subscription_once() {
+    let (_cluster, api) = single(&[], "");
+    api.ok("PUT /v1/queues/other", "");
+    publish(&api, 1);
+    receive(&api, "");
+    api.call("POST /v1/queues/other/settle", r#"[{"lease":"q:1:1"}]"#).fails(400, "is not of other/default");
+    api.call("POST /v1/queues/q/settle", r#"[{"lease":"q:1:1"},{"lease":"q:1:1"}]"#).fails(400, "twice");
+    assert_eq!(stats(&api)["leased"], 1);
+}
