@@ -15,7 +15,7 @@ mod routes;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::middleware::from_fn_with_state;
 use quorate_node::http::Port;
 
@@ -29,8 +29,9 @@ type Node = Arc<Port>;
 pub fn routes(port: Port) -> Router {
     let node = Arc::new(port);
     let gate = Gate::new(node.clone(), openapi::operations());
-    let wrong_method = async || {
-        Problem::invalid("this route does not support the method").status(StatusCode::METHOD_NOT_ALLOWED)
+    let wrong_method = async |method: Method| {
+        let problem = Problem::invalid(format!("this route does not support {method}"));
+        problem.status(StatusCode::METHOD_NOT_ALLOWED).action("use a method from the response's Allow header")
     };
     let not_found = async || {
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);

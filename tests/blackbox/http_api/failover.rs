@@ -118,7 +118,7 @@ fn run(kills: usize) {
             cluster.restart(leader);
         }
         run.stop_publishing.store(true, Relaxed);
-        publishers.into_iter().for_each(|publisher| publisher.join().unwrap());
+        publishers.into_iter().for_each(|publisher| publisher.join().expect("the publisher"));
         until("the backlog", s(120), || {
             (run.processed.load(Relaxed) >= run.published.load(Relaxed)).then_some(())
         });

@@ -9,9 +9,9 @@ use crate::harness::{Cluster, Node, s, until};
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
 fn open(node: &Node, bytes: &str) -> TcpStream {
-    let mut connection = TcpStream::connect(&node.http_addr).unwrap();
-    connection.set_read_timeout(Some(s(60))).unwrap();
-    connection.write_all(bytes.as_bytes()).unwrap();
+    let mut connection = TcpStream::connect(&node.http_addr).expect("it listens");
+    connection.set_read_timeout(Some(s(60))).expect("a socket");
+    connection.write_all(bytes.as_bytes()).expect("it reads");
     connection
 }
 
@@ -27,11 +27,11 @@ fn status_line(mut connection: &TcpStream) -> String {
 }
 
 fn peak_mib(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("the process");
     let kib = status
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    kib.unwrap() / 1024
+    kib.expect("its peak memory") / 1024
 }
 
 #[test]

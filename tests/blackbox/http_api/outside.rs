@@ -23,6 +23,10 @@ values = [0, 1, 60001]
 "query.wait_ms" = { dictionary = "waits" }
 "body.wait_ms" = { dictionary = "waits" }
 "query.follow" = false
+# This phase would try the longest wait.
+[[operations]]
+include-operation-id = ["receive", "receive_from", "get_key"]
+phases.coverage.enabled = false
 "#;
 
 const CHECKS: &str =
@@ -32,14 +36,18 @@ const CHECKS: &str =
 fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
     let program =
         python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis").with_file_name("st");
-    std::fs::write(dir.join("schemathesis.toml"), CONFIG).unwrap();
+    std::fs::write(dir.join("schemathesis.toml"), CONFIG).expect("a file");
     let url = api.url("/v1/openapi.json");
     let args = [&["run", &url, "--checks", CHECKS, "--no-color", "--suppress-health-check", "all"], options]
         .concat();
-    let ran = Command::of(program.to_str().unwrap(), "", &args).current_dir(dir).timeout(s(1200)).run().ok();
+    let ran = Command::of(program.to_str().expect("a path in UTF-8"), "", &args)
+        .current_dir(dir)
+        .timeout(s(1200))
+        .run()
+        .ok();
     let line = ran.stdout.lines().find(|line| line.contains(" generated")).expect("a summary");
     println!("{line}");
-    line.split_whitespace().next().unwrap().parse().unwrap()
+    line.split_whitespace().next().expect("a count").parse().expect("a count")
 }
 
 #[test]

@@ -121,8 +121,11 @@ fn grants(namespace: &str, permissions: &[&str]) -> Value {
 /// The routes of a description.
 fn described(api: &Curl) -> BTreeSet<String> {
     let paths = api.get("/v1/openapi.json")["paths"].take();
-    let routes = paths.as_object().unwrap().iter().flat_map(|(path, item)| {
-        item.as_object().unwrap().keys().map(move |method| format!("{} {path}", method.to_uppercase()))
+    let routes = paths.as_object().expect("paths").iter().flat_map(|(path, item)| {
+        item.as_object()
+            .expect("methods")
+            .keys()
+            .map(move |method| format!("{} {path}", method.to_uppercase()))
     });
     routes.collect()
 }

@@ -190,9 +190,14 @@ fn only_the_translators_see_both_sides_of_the_wire() {
     assert_none(
         &uses(
             &["v1::Message {", "message::Message {"],
-            &["node/src/edge/grpc/convert.rs", "client/src/message.rs", "node/machine/"],
+            &[
+                "node/src/edge/grpc/convert.rs",
+                "node/http/src/json/",
+                "client/src/message.rs",
+                "node/machine/",
+            ],
         ),
-        "messages are converted in node/src/edge/grpc/convert.rs and client/src/message.rs only",
+        "messages are converted in node/src/edge/grpc/convert.rs, node/http/src/json/ and client/src/message.rs only",
     );
     assert_none(
         &uses(&["ErrorDetails::"], &["node/src/edge/grpc/status.rs"]),
