@@ -1,0 +1,97 @@
+// The commands that the console shows are run by a shell, against the tests' cluster.
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import type { Page } from '@playwright/test';
+import { binary } from './support/cluster';
+import { button, dialog, expect, field, row, test } from './support/test';
+
+const AWKWARD = `-it's "$(echo x)" \`echo y\` \\n; * ! я`;
+
+async function runShown(page: Page, kind: 'CLI' | 'curl' = 'CLI') {
+  const line = await page.locator(`[data-code="${kind}"]`).textContent();
+  // Without the address, the command would go to whatever listens on the default port.
+  expect(line).toContain('http://127.0.0.1:');
+  const env = { PATH: process.env.PATH, BIN: binary() };
+  const { stdout } = await promisify(execFile)('bash', ['-c', `quorate() { "$BIN" "$@"; }\n${line}`], { env });
+  await page.keyboard.press('Escape');
+  return stdout;
+}
+
+test('publishing keeps text as text', async ({ page, api, open }) => {
+  const body = `${AWKWARD}\n\x1b[2J`;
+  await api.create('text');
+  await open('publish?queue=text');
+  await field(page, 'Key').fill(AWKWARD);
+  await field(page, 'Body').fill(body);
+  await field(page, 'Time to live').fill('2h');
+  await runShown(page, 'CLI');
+  await runShown(page, 'curl');
+  const message = { key: AWKWARD, body, ttl_ms: 7_200_000 };
+  expect((await api.get('queues/text/messages')).messages).toMatchObject([message, message]);
+});
+
+test('settings mean the same to the CLI and to curl', async ({ page, api, open }) => {
+  const values = {
+    Lease: '90s',
+    'Maximum attempts': '3',
+    'First retry after': '2s',
+    'Maximum size': '1GiB',
+    'Retain for': '7d',
+    Routes: 'a.> b.*',
+    'Forward expired to': 'dead',
+  };
+  await api.create('dead');
+  for (const kind of ['CLI', 'curl'] as const) {
+    await open('queues?create=1');
+    await page.getByText('More settings').click();
+    for (const [label, value] of Object.entries({ Name: kind, ...values }))
+      await field(dialog(page), label).fill(value);
+    await field(page, 'Priorities').check();
+    await runShown(page, kind);
+    await expect(page.getByRole('dialog')).toHaveCount(0);
+
+    await open(`queues/${kind}/settings`);
+    await button(page, 'Edit').first().click();
+    for (const label of ['Lease', 'Maximum attempts', 'Forward expired to']) await field(page, label).fill('');
+    await field(page, 'Subject filter').fill('a.b');
+    await runShown(page, kind);
+    await button(page, 'Edit').last().click();
+    for (const label of ['Routes', 'Maximum size']) await field(page, label).fill('');
+    await field(page, 'Priorities').uncheck();
+    await runShown(page, kind);
+  }
+  expect((await api.get('queues/CLI')).settings).toEqual((await api.get('queues/curl')).settings);
+  expect((await api.sub('CLI')).settings).toEqual((await api.sub('curl')).settings);
+  expect((await api.sub('CLI')).settings).toMatchObject({ lease_ms: 30_000, backoff_first_ms: 2000 });
+});
+
+test('actions on messages, keys and schedules work from a shell', async ({ page, api, open }) => {
+  await api.stuckOrder(AWKWARD);
+  await api.publish('orders', { body: 'later', delay_ms: 3_600_000 });
+  await open('queues/orders');
+  await button(page, 'Redrive key').click();
+  await runShown(page);
+  await button(page, 'Pause').click();
+  await runShown(page);
+  await open('queues/orders/delayed');
+  await button(page, 'Due now').click();
+  await runShown(page);
+  await expect.poll(() => api.sub('orders')).toMatchObject({ paused: true, stats: { ready: 4 } });
+
+  await open('kv');
+  await button(page, 'Add key').click();
+  for (const label of ['Key', 'Value']) await field(page, label).fill(AWKWARD);
+  await runShown(page);
+  expect((await api.get('kv')).entries).toMatchObject([{ key: AWKWARD, value: AWKWARD }]);
+
+  await open('schedules');
+  await button(page, 'Create schedule').click();
+  for (const [label, value] of Object.entries({ Name: 'daily', Queue: 'orders', 'Cron expression': '0 3 * * *' }))
+    await field(page, label).fill(value);
+  await runShown(page);
+  await expect(row(page, 'daily')).toContainText('0 3 * * *');
+
+  await open('api?contains=GET /v1/cluster');
+  await page.locator('summary').click();
+  expect(JSON.parse(await runShown(page, 'curl')).members).toHaveLength(3);
+});

@@ -1,0 +1,75 @@
+import { expect } from '@playwright/test';
+import type { Schemas } from '../../src/api/types';
+
+/** The tests' own client, which sets scenes up and checks what the console did. */
+export class Api {
+  constructor(
+    readonly url: string,
+    readonly namespace = 'default',
+    readonly headers: Record<string, string> = {},
+  ) {}
+
+  request(method: string, path: string, json?: unknown, headers = {}) {
+    const url = new URL(`v1/${path}`, this.url);
+    if (!/^(cluster|users|namespaces)/.test(path)) url.searchParams.set('namespace', this.namespace);
+    const body = json instanceof Buffer ? new Uint8Array(json) : JSON.stringify(json);
+    return fetch(url, { method, body, headers: { 'Content-Type': 'application/json', ...this.headers, ...headers } });
+  }
+
+  async call(method: string, path: string, json?: unknown, headers = {}) {
+    const response = await this.request(method, path, json, headers);
+    const text = await response.text();
+    expect(response.ok, `${method} ${path}: ${text.slice(0, 300)}`).toBe(true);
+    return text ? JSON.parse(text) : undefined;
+  }
+
+  get = (path: string) => this.call('GET', path);
+  create = (queue: string, settings: Schemas['QueueSettings'] = {}) => this.call('PUT', `queues/${queue}`, settings);
+  sub = (queue: string, name = 'default'): Promise<Schemas['Subscription']> =>
+    this.get(`queues/${queue}/subscriptions/${name}`);
+  stats = async (queue: string) => (await this.sub(queue)).stats;
+
+  publish(queue: string, ...messages: Schemas['NewMessage'][]) {
+    return this.call(
+      'POST',
+      `queues/${queue}/messages`,
+      { messages },
+      { 'Content-Type': 'application/vnd.quorate.batch+json' },
+    );
+  }
+
+  async body(queue: string, position: number) {
+    return Buffer.from(await (await this.request('GET', `queues/${queue}/messages/${position}/body`)).arrayBuffer());
+  }
+
+  async receive(queue: string, count = 1): Promise<Schemas['Delivery'][]> {
+    return (
+      await this.call('POST', `queues/${queue}/receive`, {
+        count,
+        consumer: 'worker-1',
+        wait_ms: 5000,
+        lease_ms: 600_000,
+      })
+    ).messages;
+  }
+
+  /** Parks the next messages, one for each reason. */
+  async park(queue: string, ...reasons: string[]) {
+    const held = await this.receive(queue, reasons.length);
+    await this.call(
+      'POST',
+      `queues/${queue}/settle`,
+      held.map(({ lease }, index) => ({ lease, outcome: 'park', reason: reasons[index] })),
+    );
+  }
+
+  /** The queue `orders`, in which the first of three messages of one key has failed. */
+  async stuckOrder(key = 'order-1042') {
+    await this.create('orders', { order: 'key', max_attempts: 3, on_exhausted: 'park-key', trace_bytes: 65_536 });
+    await this.publish(
+      'orders',
+      ...['paid', 'packed', 'shipped'].map((event) => ({ key, json: { event }, headers: { source: 'shop' } })),
+    );
+    await this.park('orders', 'card declined');
+  }
+}

@@ -1,0 +1,78 @@
+import { spawn, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer, type AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { expect } from '@playwright/test';
+
+export function binary(): string {
+  if (!process.env.QUORATE_BIN) throw new Error('set QUORATE_BIN to the quorate binary');
+  return resolve(process.env.QUORATE_BIN);
+}
+
+async function freeAddresses(count: number): Promise<string[]> {
+  const servers = Array.from({ length: count }, () => createServer().listen(0, '127.0.0.1'));
+  await Promise.all(servers.map((server) => once(server, 'listening')));
+  const addresses = servers.map((server) => `127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await Promise.all(servers.map((server) => once(server.close(), 'close')));
+  return addresses;
+}
+
+const NAMES = ['n1', 'n2', 'n3'];
+
+/** Three nodes in separate processes, on free loopback ports. */
+export class Cluster {
+  readonly directory = mkdtempSync(join(tmpdir(), 'quorate-e2e-'));
+  private addresses: string[] = [];
+  private processes = new Map<string, ChildProcess>();
+
+  private address(name: string, kind: 'client' | 'peer' | 'http') {
+    return this.addresses[NAMES.indexOf(name) * 3 + ['client', 'peer', 'http'].indexOf(kind)];
+  }
+
+  url = (name = 'n1') => `http://${this.address(name, 'http')}/`;
+
+  async start() {
+    this.addresses = await freeAddresses(NAMES.length * 3);
+    for (const name of NAMES) this.run(name);
+    for (const name of NAMES) {
+      const status = () =>
+        fetch(`${this.url(name)}v1/overview`).then(
+          (response) => response.status,
+          () => 0,
+        );
+      await expect.poll(status, { timeout: 60_000 }).toBe(200);
+    }
+  }
+
+  run(name: string) {
+    const options = {
+      name,
+      'data-dir': join(this.directory, name),
+      'client-addr': this.address(name, 'client'),
+      'peer-addr': this.address(name, 'peer'),
+      'http-addr': this.address(name, 'http'),
+      bootstrap: NAMES.map((it) => `${it}=${this.address(it, 'peer')}`).join(','),
+      log: 'error',
+    };
+    const flags = Object.entries(options).map(([option, value]) => `--${option}=${value}`);
+    this.processes.set(name, spawn(binary(), ['serve', ...flags], { stdio: ['ignore', 'ignore', 'inherit'] }));
+  }
+
+  async kill(name: string) {
+    const child = this.processes.get(name);
+    if (child?.kill('SIGKILL')) await once(child, 'exit');
+  }
+
+  /** The leader, then the followers. */
+  async roles() {
+    const { leader } = await (await fetch(`${this.url()}v1/cluster`)).json();
+    return [leader, ...NAMES.filter((name) => name !== leader)] as [string, string, string];
+  }
+
+  async remove() {
+    await Promise.all(NAMES.map((name) => this.kill(name)));
+    rmSync(this.directory, { recursive: true });
+  }
+}

@@ -1,0 +1,70 @@
+import type { Bytes } from '../lib/bytes';
+import { queryString, type Params } from '../lib/query';
+import type { Problem } from './types';
+
+/** A request as data, so that it can be both sent and shown as a curl command. */
+export interface Call {
+  method?: string;
+  /** Below `v1/`. */
+  path: string;
+  params?: Params;
+  headers?: Record<string, string>;
+  json?: unknown;
+}
+
+export class ApiError extends Error {
+  constructor(
+    /** 0 if no answer came. */
+    readonly status: number,
+    readonly problem?: Problem,
+  ) {
+    super(problem?.detail ?? `HTTP ${status}`);
+  }
+
+  get isTransient(): boolean {
+    return this.status === 0 || this.status >= 500 || this.problem?.retry === true;
+  }
+}
+
+export const asApiError = (thrown: unknown): ApiError => (thrown instanceof ApiError ? thrown : new ApiError(0));
+
+let unauthorized = () => {};
+
+export function onUnauthorized(listener: () => void) {
+  unauthorized = listener;
+}
+
+/** Relative, so that the console works behind a path prefix. */
+export const urlOf = (call: Call): string => `v1/${call.path}${queryString(call.params ?? {})}`;
+
+export const headersOf = (call: Call): Record<string, string> => ({
+  ...(call.json !== undefined && { 'Content-Type': 'application/json' }),
+  ...call.headers,
+});
+
+export async function request(call: Call, signal?: AbortSignal): Promise<Response> {
+  // The browser would resolve a name of dots, and so address another resource.
+  if (/(^|\/)\.\.?(\/|$)/.test(call.path)) throw new ApiError(400);
+  const response = await fetch(urlOf(call), {
+    method: call.method,
+    // The session cookie counts only with this header, which other sites cannot send.
+    headers: { ...headersOf(call), 'X-Requested-With': 'console' },
+    body: call.json === undefined ? undefined : JSON.stringify(call.json),
+    signal,
+  });
+  if (response.ok) return response;
+  // A proxy's error page is not a problem document.
+  const isProblem = response.headers.get('Content-Type')?.includes('problem+json');
+  const problem = isProblem ? await response.json() : undefined;
+  if (response.status === 401) unauthorized();
+  throw new ApiError(response.status, problem);
+}
+
+export async function send<T = unknown>(call: Call, signal?: AbortSignal): Promise<T> {
+  const text = await (await request(call, signal)).text();
+  return text ? JSON.parse(text) : (undefined as T);
+}
+
+export async function sendForBytes(call: Call, signal?: AbortSignal): Promise<Bytes> {
+  return new Uint8Array(await (await request(call, signal)).arrayBuffer());
+}

@@ -1,0 +1,45 @@
+import type { Options } from '../../lib/shell';
+import { queuePath, scoped, subPath } from '../paths';
+import type { QueueSettings, Source, SubscriptionSettings } from '../types';
+import type { Command } from './command';
+
+/** With a revision it updates, unless someone else changed the settings first. Without one it creates. */
+function put(path: string, json: unknown, revision?: number) {
+  const headers = revision === undefined ? undefined : { 'If-Match': `"${revision}"` };
+  return { method: 'PUT', ...scoped(path), headers, json };
+}
+
+export const putQueue = (queue: string, settings: QueueSettings, options: Options, revision?: number): Command => ({
+  call: put(queuePath(queue), settings, revision),
+  cli: { name: revision ? 'queue update' : 'queue create', operands: [queue], options },
+});
+
+export const putSub = (
+  source: Source,
+  settings: SubscriptionSettings,
+  options: Options,
+  revision?: number,
+): Command => ({
+  call: put(subPath(source), settings, revision),
+  cli: { name: revision ? 'sub update' : 'sub create', operands: [source.queue, source.sub], options },
+});
+
+export const purgeQueue = (queue: string): Command => ({
+  call: { method: 'POST', ...scoped(`${queuePath(queue)}/purge`) },
+  cli: { name: 'queue purge', operands: [queue] },
+});
+
+export const deleteQueue = (queue: string): Command => ({
+  call: { method: 'DELETE', ...scoped(queuePath(queue)) },
+  cli: { name: 'queue delete', operands: [queue] },
+});
+
+export const deleteSub = (source: Source): Command => ({
+  call: { method: 'DELETE', ...scoped(subPath(source)) },
+  cli: { name: 'sub delete', operands: [source.queue, source.sub] },
+});
+
+export const switchSub = (source: Source, action: 'pause' | 'resume'): Command => ({
+  call: { method: 'POST', ...scoped(`${subPath(source)}/${action}`) },
+  cli: { name: `sub ${action}`, operands: [source.queue, source.sub] },
+});

@@ -1,0 +1,15 @@
+import { path, type Params } from '../lib/query';
+import { route } from '../state/route.svelte';
+import type { Source } from './types';
+
+export const queuePath = (queue: string) => path`queues/${queue}`;
+export const subPath = ({ queue, sub }: Source) => path`queues/${queue}/subscriptions/${sub}`;
+export const messagePath = (queue: string, position: number | string) => path`queues/${queue}/messages/${position}`;
+
+export const unlessDefault = (name: string) => (name === 'default' ? undefined : name);
+
+/** A path in the selected namespace. Routes of the whole cluster reject the parameter. */
+export const scoped = (path: string, params: Params = {}) => ({
+  path,
+  params: { ...params, namespace: unlessDefault(route.namespace) },
+});

@@ -1,0 +1,93 @@
+import type { Bytes } from '../lib/bytes';
+import type { Params } from '../lib/query';
+import { send, sendForBytes, urlOf, type Call } from './client';
+import type { OpenApi } from './openapi';
+import { messagePath, queuePath, scoped, subPath } from './paths';
+import type { Schemas, Source } from './types';
+
+/** Something to load. Queries with the same id load the same thing. */
+export interface Query<T> {
+  id: string;
+  load(signal?: AbortSignal): Promise<T>;
+}
+
+export const PAGE_ROWS = 100;
+export const PAGE_MESSAGES = 50;
+export const PREVIEW_BYTES = 160;
+export const BODY_PAGE_BYTES = 64 * 1024;
+/** One request scans at most 20,000 messages; this many are made before the user has to ask for more. */
+const SCANS_MAX = 10;
+
+const query = <T>(call: Call): Query<T> => ({ id: urlOf(call), load: (signal) => send<T>(call, signal) });
+const get = <Name extends keyof Schemas>(call: Call) => query<Schemas[Name]>(call);
+
+/** Follows `next`, and merges the pages, until `isEnough` or the bound. */
+function scan<T extends { next?: number | null }>(
+  call: Call,
+  merge: (all: T, page: T) => T,
+  isEnough?: (all: T) => boolean,
+): Query<T> {
+  return {
+    id: urlOf(call),
+    async load(signal) {
+      let all = await send<T>(call, signal);
+      for (let scans = 1; all.next && scans < SCANS_MAX && !isEnough?.(all); scans += 1) {
+        all = merge(all, await send<T>({ ...call, params: { ...call.params, from: all.next } }, signal));
+      }
+      return all;
+    },
+  };
+}
+
+export const identity = () => get<'Identity'>({ path: 'session' });
+export const cluster = () => get<'Cluster'>({ path: 'cluster' });
+export const namespaces = () => get<'Namespaces'>({ path: 'namespaces' });
+export const users = (after?: string) => get<'Users'>({ path: 'users', params: { after } });
+export const audit = (params: Params) => get<'AuditLog'>({ path: 'audit', params: { ...params, limit: PAGE_ROWS } });
+export const openApi = () => query<OpenApi>({ path: 'openapi.json' });
+
+export const overview = () => get<'Overview'>(scoped('overview'));
+export const queues = (params: Params) => get<'Queues'>(scoped('queues', params));
+export const queue = (name: string) => get<'Queue'>(scoped(queuePath(name)));
+export const explain = (source: Source) => get<'Explanation'>(scoped(`${subPath(source)}/explain`));
+export const schedules = (after?: string) => get<'Schedules'>(scoped('schedules', { after }));
+export const producers = (after?: string) => get<'Producers'>(scoped('producers', { after }));
+export const entries = (params: Params) => get<'Entries'>(scoped('kv', { ...params, limit: PAGE_ROWS }));
+
+export const rates = (source: Source | undefined, span: string) =>
+  get<'RateHistory'>(scoped(source ? `${subPath(source)}/rates` : 'rates', { span }));
+
+export const consumers = (source?: Source, after?: string) =>
+  get<'Consumers'>(source ? scoped(`${subPath(source)}/consumers`) : scoped('consumers', { after }));
+
+export const message = (queue: string, position: string) =>
+  get<'MessageDetail'>(scoped(messagePath(queue, position), { max_body_bytes: BODY_PAGE_BYTES }));
+
+export function body(queue: string, position: number | string): Query<Bytes> {
+  const call = scoped(`${messagePath(queue, position)}/body`);
+  return { id: urlOf(call), load: (signal) => sendForBytes(call, signal) };
+}
+
+export const trace = (queue: string, position: number) =>
+  scan<Schemas['MessageTrace']>(scoped(`${messagePath(queue, position)}/trace`), (all, page) => ({
+    events: [...all.events, ...page.events],
+    next: page.next,
+  }));
+
+export const search = (source: Source, params: Params, count = PAGE_MESSAGES) =>
+  scan<Schemas['FoundMessages']>(
+    scoped(`${subPath(source)}/messages`, { ...params, count, max_body_bytes: PREVIEW_BYTES }),
+    (all, page) => ({ messages: [...all.messages, ...page.messages], next: page.next }),
+    (all) => all.messages.length >= count,
+  );
+
+export const parkedReasons = (source: Source) =>
+  scan<Schemas['ParkedReasons']>(scoped(`${subPath(source)}/parked`), (all, page) => {
+    const reasons = new Map(all.reasons.map((it) => [it.reason, it]));
+    for (const it of page.reasons) {
+      const known = reasons.get(it.reason);
+      const last_failed_at = [known?.last_failed_at, it.last_failed_at].filter(Boolean).sort().at(-1);
+      reasons.set(it.reason, known ? { ...known, messages: known.messages + it.messages, last_failed_at } : it);
+    }
+    return { reasons: [...reasons.values()], with_key: all.with_key + page.with_key, next: page.next };
+  });

@@ -1,0 +1,32 @@
+import type { components } from './schema';
+
+export type Schemas = components['schemas'];
+
+export type Cluster = Schemas['Cluster'];
+export type Entry = Schemas['Entry'];
+export type Excerpt = Schemas['Excerpt'];
+export type FoundMessage = Schemas['FoundMessage'];
+export type Grant = Schemas['Grant'];
+export type Identity = Schemas['Identity'];
+export type Member = Schemas['Member'];
+export type Message = Schemas['Message'];
+export type NewMessage = Schemas['NewMessage'];
+export type NewSchedule = Schemas['NewSchedule'];
+export type Obstacle = Schemas['Obstacle'];
+export type Permission = Schemas['Permission'];
+export type Problem = Schemas['Problem'];
+export type Progress = Schemas['Progress'];
+export type Queue = Schemas['Queue'];
+export type QueueSettings = Schemas['QueueSettings'];
+export type State = Schemas['State'];
+export type Stats = Schemas['Stats'];
+export type Subscription = Schemas['Subscription'];
+export type SubscriptionSettings = Schemas['SubscriptionSettings'];
+export type UnparkRequest = Schemas['UnparkRequest'];
+export type User = Schemas['User'];
+
+/** Names a subscription. */
+export interface Source {
+  queue: string;
+  sub: string;
+}

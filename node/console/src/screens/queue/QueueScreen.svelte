@@ -1,0 +1,77 @@
+<script lang="ts">
+  import * as reads from '../../api/reads';
+  import Icon from '../../components/Icon.svelte';
+  import Loaded from '../../components/Loaded.svelte';
+  import Page from '../../components/Page.svelte';
+  import Tabs from '../../components/Tabs.svelte';
+  import { t } from '../../i18n';
+  import { visible } from '../../lib/visible';
+  import { queueLink } from '../../state/links';
+  import { poll } from '../../state/poll.svelte';
+  import { link, route, setParams } from '../../state/route.svelte';
+  import MessageDrawer from '../message/MessageDrawer.svelte';
+  import CreateSubscription from '../settings/CreateSubscription.svelte';
+  import { askToSwitch } from './pause';
+  import SubscriptionView from './SubscriptionView.svelte';
+
+  let { name }: { name: string } = $props();
+
+  const found = poll(() => reads.queue(name));
+  const subs = $derived(found.data?.subscriptions ?? []);
+  const sub = $derived(
+    subs.find((it) => it.name === (route.params.sub ?? 'default')) ?? (route.params.sub ? undefined : subs[0]),
+  );
+  const view = $derived(route.segments[2] ?? '');
+  let isAdding = $state(false);
+</script>
+
+<Page title={visible(name)}>
+  {#snippet badges()}
+    {#if sub}<span class="badge info">{t('setting.order')}: {t(`choice.${sub.settings.order ?? 'none'}`)}</span>{/if}
+    {#if sub?.paused}<span class="badge warn">{t('trouble.paused')}</span>{/if}
+  {/snippet}
+  {#snippet actions()}
+    {#if sub}
+      {const action = $derived(sub.paused ? 'resume' : 'pause')}
+      <button onclick={() => askToSwitch({ queue: name, sub: sub.name }, action)}>{t(`sub.${action}`)}</button>
+      <a class="button" href={link('publish', { queue: name })}><Icon name="publish" size={14} />{t('publish.verb')}</a>
+    {/if}
+  {/snippet}
+  <Loaded from={found}>
+    {#snippet children(queue)}
+      <div class="row">
+        <Tabs
+          label={t('sub.all')}
+          current={sub?.name ?? ''}
+          tabs={subs.map((it) => ({
+            id: it.name,
+            label: it.name,
+            href: queueLink({ queue: name, sub: it.name }, view === 'key' ? '' : view),
+            count: it.stats.length,
+          }))}
+        />
+        <button class="quiet small" onclick={() => (isAdding = true)}>
+          <Icon name="plus" size={14} />{t('sub.add')}
+        </button>
+      </div>
+      {#each queue.warnings as warning, index (index)}<p class="notice warn" lang="en">{visible(warning)}</p>{/each}
+      {#if sub}
+        {#key sub.name}<SubscriptionView {queue} {sub} {view} />{/key}
+      {:else}
+        <p class="notice bad">{t('sub.unknown', { name: route.params.sub })}</p>
+      {/if}
+      {#if sub && route.params.message}
+        {#key route.params.message}
+          <MessageDrawer
+            source={{ queue: name, sub: sub.name }}
+            position={route.params.message}
+            isTraced={Boolean(queue.settings.trace_bytes)}
+            onclose={() => setParams({ message: undefined, body: undefined })}
+          />
+        {/key}
+      {/if}
+    {/snippet}
+  </Loaded>
+</Page>
+
+{#if isAdding}<CreateSubscription queue={name} onclose={() => (isAdding = false)} />{/if}

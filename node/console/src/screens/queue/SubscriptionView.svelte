@@ -1,0 +1,60 @@
+<script lang="ts">
+  import type { Queue, State, Subscription } from '../../api/types';
+  import RateCharts from '../../components/RateCharts.svelte';
+  import StatTiles from '../../components/StatTiles.svelte';
+  import Tabs from '../../components/Tabs.svelte';
+  import { t } from '../../i18n';
+  import { queueLink } from '../../state/links';
+  import ConsumerTable from '../consumers/ConsumerTable.svelte';
+  import Delayed from '../messages/Delayed.svelte';
+  import Follow from '../messages/Follow.svelte';
+  import Head from '../messages/Head.svelte';
+  import KeyHistory from '../messages/KeyHistory.svelte';
+  import Messages from '../messages/Messages.svelte';
+  import Parked from '../messages/Parked.svelte';
+  import Settings from '../settings/Settings.svelte';
+  import WhyBar from './WhyBar.svelte';
+
+  let { queue, sub, view }: { queue: Queue; sub: Subscription; view: string } = $props();
+
+  const source = $derived({ queue: queue.name, sub: sub.name });
+  const stats = $derived(sub.stats);
+
+  const tabs = $derived(
+    [
+      { id: '', label: t('queue.activity') },
+      { id: 'messages', label: t('messages.title') },
+      { id: 'live', label: t('follow.title') },
+      { id: 'parked', label: t('parked.title'), count: stats.parked, tone: 'bad' },
+      { id: 'delayed', label: t('delayed.title'), count: stats.delayed },
+      { id: 'consumers', label: t('nav.consumers'), count: stats.consumers },
+      { id: 'settings', label: t('settings.title') },
+    ].map((tab) => ({ ...tab, href: queueLink(source, tab.id) })),
+  );
+
+  const hrefOf = (state: State) =>
+    state === 'parked' || state === 'delayed' ? queueLink(source, state) : queueLink(source, 'messages', { state });
+</script>
+
+<WhyBar {source} {stats} />
+<Tabs label={t('queue.views')} look="line" current={view === 'key' ? 'messages' : view} {tabs} />
+
+{#if view === 'messages'}
+  <Messages {source} {stats} />
+{:else if view === 'live'}
+  <Follow {source} />
+{:else if view === 'key'}
+  <KeyHistory {source} />
+{:else if view === 'parked'}
+  <Parked {source} />
+{:else if view === 'delayed'}
+  <Delayed {source} />
+{:else if view === 'consumers'}
+  <ConsumerTable {source} />
+{:else if view === 'settings'}
+  <Settings {queue} {sub} />
+{:else}
+  <StatTiles {stats} {hrefOf} />
+  <RateCharts {source} />
+  <Head {source} />
+{/if}

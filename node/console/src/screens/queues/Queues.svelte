@@ -1,0 +1,84 @@
+<script lang="ts">
+  import * as reads from '../../api/reads';
+  import Count from '../../components/Count.svelte';
+  import Filter from '../../components/Filter.svelte';
+  import Icon from '../../components/Icon.svelte';
+  import Loaded from '../../components/Loaded.svelte';
+  import Page from '../../components/Page.svelte';
+  import Pager from '../../components/Pager.svelte';
+  import Table, { type Column } from '../../components/Table.svelte';
+  import { t } from '../../i18n';
+  import { age, bytes } from '../../i18n/format';
+  import { queueLink } from '../../state/links';
+  import { poll } from '../../state/poll.svelte';
+  import { linkHere, route, setParams } from '../../state/route.svelte';
+  import CreateQueue from '../settings/CreateQueue.svelte';
+
+  const FIGURES = [
+    ['ready', 'state.ready'],
+    ['leased', 'state.leased'],
+    ['parked', 'state.parked'],
+    ['oldest_age_ms', 'stat.oldest'],
+    ['published_per_second', 'stat.in'],
+    ['acknowledged_per_second', 'stat.out'],
+    ['consumers', 'nav.consumers'],
+    ['bytes', 'common.size'],
+  ] as const;
+
+  const { contains, sort, after, create } = $derived(route.params);
+  const list = poll(() => reads.queues({ contains, sort, after, limit: reads.PAGE_ROWS }));
+
+  const sortBy = (sort?: string) => linkHere({ sort, after: undefined });
+  const columns = $derived<Column[]>([
+    { label: t('common.name'), sortHref: sortBy(), sorted: sort ? undefined : 'ascending' },
+    { label: t('setting.order') },
+    ...FIGURES.map(([name, label]): Column => ({
+      label: t(label),
+      numeric: true,
+      sortHref: sortBy(name),
+      sorted: sort === name ? 'descending' : undefined,
+    })),
+  ]);
+</script>
+
+<Page title={t('nav.queues')}>
+  {#snippet actions()}
+    <button class="primary" onclick={() => setParams({ create: 1 })}><Icon name="plus" />{t('queues.create')}</button>
+  {/snippet}
+  <div class="row"><Filter param="contains" cursor="after" label={t('queues.filter')} /></div>
+  <Loaded from={list}>
+    {#snippet children({ queues, more })}
+      <Table
+        label={t('nav.queues')}
+        {columns}
+        rows={queues}
+        id={(it) => it.name}
+        empty={contains ? undefined : t('overview.welcome')}
+      >
+        {#snippet cells({ name, order, paused, subscriptions, stats })}
+          <td>
+            <a class="strong" href={queueLink({ queue: name })}>{name}</a>
+            {#if subscriptions > 1}<span class="badge neutral">{t('queues.subs', { n: subscriptions })}</span>{/if}
+            {#if paused > 0}<span class="badge warn">{t('trouble.paused')}</span>{/if}
+          </td>
+          <td class="muted">{t(`choice.${order}`)}</td>
+          <Count value={stats.ready} />
+          <Count value={stats.leased} />
+          <Count value={stats.parked} tone="bad" />
+          <td class="numeric">{stats.length > 0 ? age(stats.oldest_age_ms) : '–'}</td>
+          <Count value={stats.published_per_second} />
+          <Count value={stats.acknowledged_per_second} />
+          <Count value={stats.consumers} />
+          <td class="numeric muted">{bytes(stats.bytes)}</td>
+        {/snippet}
+      </Table>
+      {#if !sort}
+        <Pager param="after" next={more && queues.at(-1)?.name} />
+      {:else if more}
+        <p class="muted">{t('queues.top', { n: queues.length })}</p>
+      {/if}
+    {/snippet}
+  </Loaded>
+</Page>
+
+{#if create}<CreateQueue onclose={() => setParams({ create: undefined })} />{/if}

@@ -1,0 +1,38 @@
+<script lang="ts">
+  import { putQueue } from '../../api/commands/queues';
+  import ActionDialog from '../../components/ActionDialog.svelte';
+  import { t } from '../../i18n';
+  import { queueLink } from '../../state/links';
+  import { go } from '../../state/route.svelte';
+  import { applyDraft, cliOptions, draftOf } from './draft';
+  import { DELIVERY, ESSENTIAL, STORAGE } from './fields';
+  import NameField from './NameField.svelte';
+  import SettingFields from './SettingFields.svelte';
+
+  let { onclose }: { onclose: () => void } = $props();
+
+  const FIELDS = [...DELIVERY, ...STORAGE];
+  const DEFAULTS = { retain: { until_done: true } };
+
+  let name = $state('');
+  let draft = $state(draftOf(FIELDS, DEFAULTS));
+  const command = $derived(
+    putQueue(name, applyDraft(FIELDS, DEFAULTS, draft), cliOptions(FIELDS, DEFAULTS, draft, true)),
+  );
+</script>
+
+<ActionDialog
+  title={t('queues.create')}
+  verb={t('common.create')}
+  look="wide"
+  {command}
+  ondone={() => go(queueLink({ queue: name }))}
+  {onclose}
+>
+  <NameField bind:value={name} />
+  <SettingFields fields={FIELDS.slice(0, ESSENTIAL)} bind:draft />
+  <details>
+    <summary>{t('settings.more')}</summary>
+    <SettingFields fields={FIELDS.slice(ESSENTIAL)} bind:draft />
+  </details>
+</ActionDialog>

@@ -1,0 +1,80 @@
+<script lang="ts">
+  import { deleteQueue, deleteSub, purgeQueue, putQueue, putSub } from '../../api/commands/queues';
+  import type { Queue, Subscription } from '../../api/types';
+  import { t } from '../../i18n';
+  import { ask } from '../../state/feedback.svelte';
+  import { queueLink } from '../../state/links';
+  import { go, link } from '../../state/route.svelte';
+  import { DELIVERY, STORAGE } from './fields';
+  import SettingsCard from './SettingsCard.svelte';
+
+  let { queue, sub }: { queue: Queue; sub: Subscription } = $props();
+
+  const name = $derived(queue.name);
+  const source = $derived({ queue: name, sub: sub.name });
+
+  function loss(of: (sub: Subscription) => number): string {
+    const n = queue.subscriptions.reduce((sum, it) => sum + of(it), 0);
+    const lost = t('queue.loss', { n });
+    return queue.subscriptions.length > 1 ? `${lost} ${t('queue.lossSum')}` : lost;
+  }
+
+  const purge = () =>
+    ask({
+      title: t('queue.purgeTitle', { name }),
+      text: `${loss(({ stats }) => stats.length - stats.leased)} ${t('queue.purgeKeeps')}`,
+      verb: t('queue.purge'),
+      command: purgeQueue(name),
+      danger: true,
+      typeName: name,
+    });
+
+  const remove = () =>
+    ask({
+      title: t('common.deleteTitle', { name }),
+      text: `${loss(({ stats }) => stats.length)} ${t('queue.deleteText')}`,
+      verb: t('queue.delete'),
+      command: deleteQueue(name),
+      danger: true,
+      typeName: name,
+      ondone: () => go(link('queues')),
+    });
+
+  function removeSub() {
+    const rest = queueLink({ queue: name });
+    ask({
+      title: t('common.deleteTitle', { name: `${name} / ${sub.name}` }),
+      text: t('queue.loss', { n: sub.stats.length }),
+      verb: t('sub.delete'),
+      command: deleteSub(source),
+      danger: true,
+      typeName: sub.name,
+      ondone: () => go(rest),
+    });
+  }
+</script>
+
+<div class="columns">
+  <SettingsCard
+    title={t('settings.sub', { name: sub.name })}
+    fields={DELIVERY}
+    current={sub}
+    commandFor={(...change) => putSub(source, ...change)}
+  />
+  <div class="stack">
+    <SettingsCard
+      title={t('settings.queue', { name })}
+      fields={STORAGE}
+      current={queue}
+      commandFor={(...change) => putQueue(name, ...change)}
+    />
+    <div class="card padded stack">
+      <h2>{t('settings.danger')}</h2>
+      <div class="row">
+        <button class="danger" onclick={purge}>{t('queue.purge')}</button>
+        {#if queue.subscriptions.length > 1}<button class="danger" onclick={removeSub}>{t('sub.delete')}</button>{/if}
+        <button class="danger" onclick={remove}>{t('queue.delete')}</button>
+      </div>
+    </div>
+  </div>
+</div>

@@ -1,0 +1,60 @@
+// The settings of queues and subscriptions, described once for showing, editing and the command line.
+
+export interface Setting {
+  /** The API field; a dot goes into a nested object. */
+  name: (typeof DELIVERY | typeof STORAGE)[number]['name'];
+  kind: 'duration' | 'size' | 'count' | 'text' | 'list' | 'flag' | readonly string[];
+  /** The command line's option. */
+  option: string;
+  /** What applies if it is left empty. */
+  fallback?: string;
+  /** It cannot change after creation. */
+  fixed?: boolean;
+  /** It applies only if one of these is set. */
+  needs?: readonly string[];
+}
+
+const OVERFLOW = ['reject', 'drop-oldest'] as const;
+
+export const DELIVERY = [
+  { name: 'order', kind: ['none', 'key', 'total'], option: 'order', fixed: true },
+  { name: 'lease_ms', kind: 'duration', option: 'lease', fallback: '30s' },
+  { name: 'max_attempts', kind: 'count', option: 'max-attempts' },
+  {
+    name: 'on_exhausted',
+    kind: ['park', 'park-key', 'block', 'discard'],
+    option: 'on-exhausted',
+    needs: ['max_attempts'],
+  },
+  { name: 'backoff_first_ms', kind: 'duration', option: 'backoff', fallback: '1s' },
+  { name: 'backoff_last_ms', kind: 'duration', option: 'backoff', fallback: '1m' },
+  { name: 'jitter_percent', kind: 'count', option: 'jitter', fallback: '20' },
+  { name: 'max_deaths', kind: 'count', option: 'max-deaths', fallback: '5' },
+  { name: 'per_key_inflight', kind: 'count', option: 'per-key-inflight', fallback: '1', fixed: true },
+  { name: 'max_lag', kind: 'count', option: 'max-lag' },
+  { name: 'on_lag', kind: OVERFLOW, option: 'on-lag', needs: ['max_lag'] },
+  { name: 'filter.subject', kind: 'text', option: 'filter' },
+  { name: 'forward.exhausted', kind: 'text', option: 'forward' },
+  { name: 'forward.parked', kind: 'text', option: 'forward' },
+  { name: 'forward.expired', kind: 'text', option: 'forward' },
+  { name: 'forward.dropped', kind: 'text', option: 'forward' },
+  { name: 'auto_ack', kind: 'flag', option: 'auto-ack' },
+] as const;
+
+export const STORAGE = [
+  { name: 'ttl_ms', kind: 'duration', option: 'ttl' },
+  { name: 'max_length', kind: 'count', option: 'max-length' },
+  { name: 'max_bytes', kind: 'size', option: 'max-bytes' },
+  { name: 'on_full', kind: OVERFLOW, option: 'on-full', needs: ['max_length', 'max_bytes'] },
+  { name: 'retain.for_ms', kind: 'duration', option: 'retain' },
+  { name: 'retain.count', kind: 'count', option: 'retain' },
+  { name: 'retain.bytes', kind: 'size', option: 'retain' },
+  { name: 'routes', kind: 'list', option: 'route' },
+  { name: 'trace_bytes', kind: 'size', option: 'trace' },
+  { name: 'retain.until_done', kind: 'flag', option: 'retain' },
+  { name: 'retain.latest_per_key', kind: 'flag', option: 'retain', fixed: true },
+  { name: 'priorities', kind: 'flag', option: 'priorities' },
+] as const;
+
+/** How many of the delivery settings a new queue's form shows at first. */
+export const ESSENTIAL = 4;

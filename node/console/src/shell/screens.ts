@@ -1,0 +1,26 @@
+import type { Component } from 'svelte';
+import type { IconName } from '../components/Icon.svelte';
+import ApiReference from '../screens/api/ApiReference.svelte';
+import Audit from '../screens/Audit.svelte';
+import Cluster from '../screens/Cluster.svelte';
+import Consumers from '../screens/consumers/Consumers.svelte';
+import Kv from '../screens/kv/Kv.svelte';
+import Overview from '../screens/overview/Overview.svelte';
+import Publish from '../screens/publish/Publish.svelte';
+import Queues from '../screens/queues/Queues.svelte';
+import Schedules from '../screens/schedules/Schedules.svelte';
+import Users from '../screens/users/Users.svelte';
+
+/** `id` is the path, the icon and the title's key. `letter` follows `g` as the shortcut. */
+export const SCREENS = [
+  { id: 'overview', letter: 'o', view: Overview },
+  { id: 'queues', letter: 'q', view: Queues },
+  { id: 'publish', letter: 'p', view: Publish },
+  { id: 'schedules', letter: 's', view: Schedules },
+  { id: 'consumers', letter: 'n', view: Consumers },
+  { id: 'kv', letter: 'v', view: Kv },
+  { id: 'cluster', letter: 'c', view: Cluster },
+  { id: 'users', letter: 'u', view: Users },
+  { id: 'audit', letter: 'l', view: Audit },
+  { id: 'api', letter: 'a', view: ApiReference },
+] as const satisfies { id: IconName; letter: string; view: Component }[];

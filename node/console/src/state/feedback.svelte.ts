@@ -1,0 +1,39 @@
+import type { Command } from '../api/commands/command';
+import type { Source, UnparkRequest } from '../api/types';
+
+/** An action that needs no input, only consent. */
+export interface Question {
+  title: string;
+  text: string;
+  verb: string;
+  command: Command;
+  danger?: boolean;
+  /** What the user has to type first. */
+  typeName?: string;
+  ondone?: () => void;
+}
+
+export interface Unparking {
+  action: 'redrive' | 'discard';
+  source: Source;
+  selection: UnparkRequest;
+}
+
+/** Dialogs live above the screens, so that a poll that removes their button does not close them. */
+export const feedback = $state<{ question?: Question; unparking?: Unparking; notice?: string }>({});
+
+export function ask(question: Question) {
+  feedback.question = question;
+}
+
+export function askToUnpark(action: Unparking['action'], source: Source, selection: UnparkRequest = {}) {
+  feedback.unparking = { action, source, selection };
+}
+
+let timer: ReturnType<typeof setTimeout>;
+
+export function notify(text: string) {
+  feedback.notice = text;
+  clearTimeout(timer);
+  timer = setTimeout(() => (feedback.notice = undefined), 5000);
+}

@@ -1,0 +1,11 @@
+import { queuePath, unlessDefault } from '../api/paths';
+import type { Source } from '../api/types';
+import { keyOf, type Keyed } from '../lib/keys';
+import type { Params } from '../lib/query';
+import { link } from './route.svelte';
+
+/** Without a subscription, the screen picks `default`, or else the first. */
+export const queueLink = ({ queue, sub }: { queue: string; sub?: string }, view = '', params: Params = {}) =>
+  link(queuePath(queue) + (view && `/${view}`), { sub: sub && unlessDefault(sub), ...params });
+
+export const keyLink = (source: Source, keyed: Keyed) => queueLink(source, 'key', keyOf(keyed));

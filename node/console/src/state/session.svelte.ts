@@ -1,0 +1,27 @@
+import { onUnauthorized, send } from '../api/client';
+import type { Identity } from '../api/types';
+import { toBase64, utf8 } from '../lib/bytes';
+
+export const session = $state<{ needsLogin: boolean; identity?: Identity }>({ needsLogin: false });
+
+onUnauthorized(() => {
+  session.needsLogin = true;
+  session.identity = undefined;
+});
+
+export type Credentials = { user: string; password: string } | { token: string };
+
+/** Exchanges the credentials for an HttpOnly cookie; the page keeps no secret. */
+export async function logIn(given: Credentials) {
+  const authorization =
+    'token' in given ? `Bearer ${given.token}` : `Basic ${toBase64(utf8(`${given.user}:${given.password}`))}`;
+  await send({ method: 'POST', path: 'session', headers: { Authorization: authorization } });
+  session.identity = await send<Identity>({ path: 'session' });
+  session.needsLogin = false;
+}
+
+export async function logOut() {
+  await send({ method: 'DELETE', path: 'session' });
+  session.needsLogin = true;
+  session.identity = undefined;
+}
