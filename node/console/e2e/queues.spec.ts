@@ -18,6 +18,24 @@ test('a new user finds out why an order is stuck, and cures it', async ({ page, 
   expect(await api.receive('orders')).toMatchObject([{ position: 1, attempt: 1 }]);
 });
 
+test('a parked key that nothing waits behind is explained and freed', async ({ page, api, open }) => {
+  await api.create('orders', { order: 'key', max_attempts: 1, on_exhausted: 'park-key' });
+  await api.publish('orders', { key: 'order-7', body: 'paid' });
+  await api.park('orders', 'card declined');
+  await open('queues/orders/parked');
+  const why = page.getByRole('region', { name: 'Delivery status' });
+  await expect(why).toContainText(/Message #1\s.*card declined/s);
+  await expect(why).toContainText('order-7');
+
+  await button(rows(page, 'Messages'), 'Discard').click();
+  await submit(page, 'Discard');
+  await expect(why).toContainText('1 key is parked');
+  await button(why, 'Redrive all').click();
+  await submit(page, 'Redrive');
+  await api.publish('orders', { key: 'order-7', body: 'packed' });
+  expect(await api.stats('orders')).toMatchObject({ ready: 1, parked: 0 });
+});
+
 test('a blocked queue and a paused one are cured from the bar', async ({ page, api, open }) => {
   await api.create('ledger', { order: 'total', max_attempts: 1, on_exhausted: 'block' });
   await api.publish('ledger', { body: 'a' }, { body: 'b' });

@@ -21,6 +21,9 @@
     0,
   );
 
+  // A redrive that matches no message still frees a parked key whose messages were discarded.
+  const isPossible = $derived(dryRun.data && (isRedrive || dryRun.data.messages > 0));
+
   const scope = $derived.by(() => {
     if (hasKey(selection)) return t('unpark.key', { key: keyLabel(selection) });
     if (selection.from_position) return t('unpark.one', { position: String(selection.from_position) });
@@ -41,7 +44,7 @@
   verb={t(isRedrive ? 'unpark.redrive' : 'unpark.discard')}
   command={unpark(action, source, request)}
   danger={!isRedrive}
-  disabled={!dryRun.data?.messages}
+  disabled={!isPossible}
   {perform}
   {onclose}
 >

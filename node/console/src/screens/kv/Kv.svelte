@@ -13,9 +13,12 @@
   import { visible } from '../../lib/visible';
   import { ask } from '../../state/feedback.svelte';
   import { poll } from '../../state/poll.svelte';
-  import { route } from '../../state/route.svelte';
+  import { link, route } from '../../state/route.svelte';
   import { preview } from '../messages/preview';
   import EditEntry from './EditEntry.svelte';
+
+  // Schedules are stored as keys, which transactions may not write.
+  const SCHEDULE_PREFIX = '$schedule/';
 
   const list = poll(() => reads.entries({ prefix: route.params.prefix, after: route.params.after }), 3000);
   let editing = $state.raw<Entry>();
@@ -57,8 +60,12 @@
           <td class="numeric">{entry.version}</td>
           <td class="muted"><Time at={entry.expires_at} /></td>
           <td class="actions">
-            <button onclick={() => (editing = entry)}>{t('common.edit')}</button>
-            <button class="danger" onclick={() => remove(entry)}>{t('common.delete')}</button>
+            {#if entry.key.startsWith(SCHEDULE_PREFIX)}
+              <a class="button" href={link('schedules')}>{t('nav.schedules')}</a>
+            {:else}
+              <button onclick={() => (editing = entry)}>{t('common.edit')}</button>
+              <button class="danger" onclick={() => remove(entry)}>{t('common.delete')}</button>
+            {/if}
           </td>
         {/snippet}
       </Table>

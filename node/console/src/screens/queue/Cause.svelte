@@ -4,9 +4,10 @@
   import type { Obstacle, Source } from '../../api/types';
   import { t } from '../../i18n';
   import { relative } from '../../i18n/format';
-  import { keyOf } from '../../lib/keys';
+  import { hasKey, keyLabel, keyOf } from '../../lib/keys';
   import { visible } from '../../lib/visible';
   import { cluster } from '../../state/cluster.svelte';
+  import { keyLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import { linkHere } from '../../state/route.svelte';
 
@@ -21,6 +22,9 @@
 {#if message && failure}
   <p>
     <a href={linkHere({ message: message.position })}>{t('message.title', { position: String(message.position) })}</a>
+    {#if hasKey(message) && !hasKey(obstacle)}
+      {t('why.ofKey')} <a href={keyLink(source, message)}>{keyLabel(message)}</a>
+    {/if}
     {t('why.cause', { when: relative(failure.at, cluster.now), attempt: failure.attempt })}
     <code>{visible(failure.reason)}</code>
   </p>

@@ -4,11 +4,14 @@
   import { hasKey, keyOf } from '../../lib/keys';
   import { askToUnpark } from '../../state/feedback.svelte';
   import { keyLink, queueLink } from '../../state/links';
+  import { isUnnamedKey } from './obstacles';
   import { askToSwitch } from './pause';
 
   let { source, obstacle, isMain = false }: { source: Source; obstacle: Obstacle; isMain?: boolean } = $props();
 
-  const { kind, position } = $derived(obstacle);
+  const position = $derived(obstacle.position);
+  // A key without a name cannot be selected, but redriving everything frees it.
+  const kind = $derived(isUnnamedKey(obstacle) ? 'parked' : obstacle.kind);
   const look = $derived(isMain ? 'primary' : 'small');
   const linkLook = $derived(['button', !isMain && 'small']);
 </script>

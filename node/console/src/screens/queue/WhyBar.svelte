@@ -6,21 +6,19 @@
   import Loaded from '../../components/Loaded.svelte';
   import { t } from '../../i18n';
   import { age, relative } from '../../i18n/format';
-  import { hasKey, keyLabel } from '../../lib/keys';
+  import { keyLabel } from '../../lib/keys';
   import { cluster } from '../../state/cluster.svelte';
   import { poll } from '../../state/poll.svelte';
   import Cause from './Cause.svelte';
   import Cure from './Cure.svelte';
-  import { BUSY, ranked } from './obstacles';
+  import { BUSY, isUnnamedKey, ranked } from './obstacles';
 
   let { source, stats }: { source: Source; stats: Stats } = $props();
 
   const explanation = poll(() => reads.explain(source));
 
   function sentence(it: Obstacle): string {
-    if (it.kind === 'key_parked' && it.count === 0) {
-      return t('why.keyAlone', { key: keyLabel(it) });
-    }
+    if (isUnnamedKey(it)) return t('why.keyAlone', { n: it.count });
     const until = it.until && relative(it.until, cluster.now);
     return t(`why.${it.kind}`, {
       n: it.count,
@@ -43,10 +41,7 @@
         <div class="row">
           <div class="grow">
             <strong>{main ? sentence(main) : t('why.fine')}</strong>
-            {#if main && (main.position || hasKey(main) || main.kind === 'parked')}<Cause
-                {source}
-                obstacle={main}
-              />{/if}
+            {#if main && (main.position || main.severity === 'bad')}<Cause {source} obstacle={main} />{/if}
           </div>
           {#if main}<div class="row"><Cure {source} obstacle={main} isMain /></div>{/if}
         </div>
