@@ -59,6 +59,9 @@ struct Known {
 /// A channel, and when it was made.
 type Made = (Channel, Instant);
 
+/// Identifies a channel.
+pub(crate) type Link = (Address, Instant);
+
 /// An answer of the leader.
 pub(crate) struct Led<T> {
     pub(crate) value: T,
@@ -125,6 +128,15 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
+        self.call_linked(deadline, |channel, _| attempt(channel)).await
+    }
+
+    /// [`Router::call`] for attempts that keep a stream open on their channel.
+    pub(crate) async fn call_linked<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<Led<T>, Failed>
+    where
+        F: Fn(Channel, Link) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
         let started = Instant::now();
         let mut backoff = Backoff::new();
         let (mut maybe_applied, mut hops, mut asked, mut busy) = (false, 0, 0, None);
@@ -136,7 +148,8 @@ impl Router {
             if now >= deadline {
                 return Err(Failed { error: self.out_of_time(started, busy), maybe_applied });
             }
-            let result = timeout(patience.min(deadline - now), attempt(channel)).await;
+            let link = (address.clone(), channel_made);
+            let result = timeout(patience.min(deadline - now), attempt(channel, link)).await;
             if result.is_err() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);

@@ -73,6 +73,15 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
     }
 }
 
+/// A refusal from a stream as the status of a call. [`judge`] looks at its reason, not at its code.
+pub(crate) fn status_of(refusal: quorate_proto::v1::Refusal) -> Status {
+    let quorate_proto::v1::Refusal { reason, message, action, retry, details } = refusal;
+    let more = [("action".to_owned(), action), ("retry".to_owned(), retry.to_string())];
+    let metadata: std::collections::HashMap<_, _> = details.into_iter().chain(more).collect();
+    let details = tonic_types::ErrorDetails::with_error_info(reason, quorate_proto::ERROR_DOMAIN, metadata);
+    Status::with_error_details(Code::Unknown, message, details)
+}
+
 /// The refusal of a part of a request.
 pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
     let wire = refusal.unwrap_or_default();

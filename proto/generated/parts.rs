@@ -28,6 +28,8 @@ impl Parts for crate::v1::BackupRequest { const MAX: usize = REQUEST_PARTS_MAX; 
 impl Parts for crate::v1::BackupResponse { const MAX: usize = usize::MAX; }
 impl Parts for crate::v1::CanRequest { const MAX: usize = REQUEST_PARTS_MAX; }
 impl Parts for crate::v1::CanResponse { const MAX: usize = usize::MAX; }
+impl Parts for crate::v1::CommitRequest { const MAX: usize = REQUEST_PARTS_MAX; const DEPTH: usize = 3; }
+impl Parts for crate::v1::CommitResponse { const MAX: usize = usize::MAX; }
 impl Parts for crate::v1::CompactRequest { const MAX: usize = REQUEST_PARTS_MAX; }
 impl Parts for crate::v1::CompactResponse { const MAX: usize = usize::MAX; }
 impl Parts for crate::v1::ConsumersRequest { const MAX: usize = REQUEST_PARTS_MAX; }

@@ -4311,6 +4311,35 @@ pub mod queues_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitRequest {
+    /// 1 to 128 independent transactions.
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<TransactRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitResponse {
+    /// One for each transaction of the request, in order.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<CommitResult>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitResult {
+    #[prost(oneof = "commit_result::Result", tags = "1, 2")]
+    pub result: ::core::option::Option<commit_result::Result>,
+}
+/// Nested message and enum types in `CommitResult`.
+pub mod commit_result {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Result {
+        #[prost(message, tag = "1")]
+        Committed(super::TransactResponse),
+        /// The error that Transact would return. With the reason UNKNOWN, the
+        /// transaction may have been applied.
+        #[prost(message, tag = "2")]
+        Refused(super::Refusal),
+    }
+}
 /// A transaction within one namespace. Its parts are applied in this order:
 /// requirements, settles (acknowledgements and extensions first), cancels,
 /// parked messages, publishes, puts. Limits: 256 requirements, 256 cancels, 256
@@ -4728,6 +4757,36 @@ pub mod transactions_client {
                 .insert(GrpcMethod::new("quorate.v1.Transactions", "Transact"));
             self.inner.unary(req, path, codec).await
         }
+        /// Commits many transactions at a fraction of the cost. Each one is
+        /// authenticated, limited and applied as if it were sent to Transact, and
+        /// they may be applied in any order. Each request gets one response, in order;
+        /// up to 8 are processed at a time. If the stream ends, the outcome of the
+        /// requests without a response is unknown. The server ends a stream that is
+        /// idle for 60 s, or whose credentials it has rejected.
+        pub async fn commit(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::CommitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::CommitResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Transactions/Commit",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Transactions", "Commit"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4763,6 +4822,22 @@ pub mod transactions_server {
             tonic::Response<super::TransactResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Commit method.
+        type CommitStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::CommitResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Commits many transactions at a fraction of the cost. Each one is
+        /// authenticated, limited and applied as if it were sent to Transact, and
+        /// they may be applied in any order. Each request gets one response, in order;
+        /// up to 8 are processed at a time. If the stream ends, the outcome of the
+        /// requests without a response is unknown. The server ends a stream that is
+        /// idle for 60 s, or whose credentials it has rejected.
+        async fn commit(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::CommitRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::CommitStream>, tonic::Status>;
     }
     /// Atomic transactions that settle leases, publish messages and write KV keys.
     #[derive(Debug)]
@@ -4926,6 +5001,54 @@ pub mod transactions_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Transactions/Commit" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitSvc<T: Transactions>(pub Arc<T>);
+                    impl<
+                        T: Transactions,
+                    > tonic::server::StreamingService<super::CommitRequest>
+                    for CommitSvc<T> {
+                        type Response = super::CommitResponse;
+                        type ResponseStream = T::CommitStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::CommitRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Transactions>::commit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

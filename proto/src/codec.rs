@@ -20,6 +20,8 @@ pub const REQUEST_PARTS_MAX: usize = 16 * 1024;
 pub trait Parts {
     /// See the trait.
     const MAX: usize;
+    /// Levels of fields that are counted.
+    const DEPTH: usize = 2;
 }
 
 include!("../generated/parts.rs");
@@ -78,7 +80,7 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
 
     fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         if U::MAX != usize::MAX {
-            check(bytes::Buf::chunk(buf), U::MAX)?;
+            check::<U>(bytes::Buf::chunk(buf))?;
         }
         self.0.decode(buf)
     }
@@ -89,9 +91,10 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
 }
 
 /// Refuses bytes that would become more parts than that. What cannot be read is left to the decoder.
-fn check(message: &[u8], most: usize) -> Result<(), Status> {
+fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
+    let most = U::MAX;
     // Each has two bytes at least.
-    if message.len() <= 2 * most || count(message, 2, most) <= most {
+    if message.len() <= 2 * most || count(message, U::DEPTH, most) <= most {
         return Ok(());
     }
     Err(Status::invalid_argument(format!("the request has more than {most} fields")))
@@ -129,7 +132,18 @@ mod tests {
     use crate::v1;
 
     fn decodes<U: Message + Parts + Default>(bytes: &[u8]) -> bool {
-        check(bytes, U::MAX).is_ok() && U::decode(bytes).is_ok()
+        check::<U>(bytes).is_ok() && U::decode(bytes).is_ok()
+    }
+
+    #[test]
+    fn the_transactions_of_a_stream_are_counted_as_deeply_as_a_single_one() {
+        let of = |count| {
+            let publish = vec![v1::PublishTo { queue: String::new(), messages: vec![Bytes::new(); count] }];
+            let transactions = vec![v1::TransactRequest { publish, ..v1::TransactRequest::default() }; 2];
+            v1::CommitRequest { transactions }.encode_to_vec()
+        };
+        assert!(decodes::<v1::CommitRequest>(&of(1024)));
+        assert!(!decodes::<v1::CommitRequest>(&of(REQUEST_PARTS_MAX)));
     }
 
     /// As many of everything as the server takes.

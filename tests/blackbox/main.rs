@@ -15,6 +15,7 @@ mod chaos;
 mod churn;
 mod colours;
 mod commands;
+mod commit_stream;
 mod contexts;
 mod convert;
 mod cut_off;

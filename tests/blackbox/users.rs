@@ -70,8 +70,23 @@ pub async fn code(endpoint: &str, call: &str, request: &[u8], who: Option<&str>)
         Err(status) => status.code(),
         Ok(response) => match response.into_inner().message().await {
             Err(status) => status.code(),
+            Ok(Some(answer)) if call == "Transactions.Commit" => code_of_commit(answer),
             Ok(_) => Code::Ok,
         },
+    }
+}
+
+/// A commit stream has its refusals in its answers.
+fn code_of_commit(answer: Bytes) -> Code {
+    use quorate_proto::v1::{CommitResponse, commit_result};
+    let mut answer: CommitResponse = prost::Message::decode(answer).expect("a response");
+    match answer.results.remove(0).result {
+        Some(commit_result::Result::Refused(refusal)) => match refusal.reason.as_str() {
+            "UNAUTHENTICATED" => Code::Unauthenticated,
+            "PERMISSION_DENIED" => Code::PermissionDenied,
+            _ => Code::Unknown,
+        },
+        _ => Code::Ok,
     }
 }
 

@@ -98,6 +98,11 @@ fn of_messages() -> Vec<Call> {
             Permitted,
             v1::PutScheduleRequest { schedule: Some(schedule), ..Default::default() }.encode_to_vec(),
         ),
+        (
+            "Transactions.Commit",
+            Permitted,
+            v1::CommitRequest { transactions: vec![transact.clone()] }.encode_to_vec(),
+        ),
         ("Transactions.Open", Permitted, open.encode_to_vec()),
         ("Transactions.Transact", Permitted, transact.encode_to_vec()),
     ]

@@ -8,6 +8,7 @@ use crate::command::{Actor, Caller, Command, Op, RecordAudit, Recorded};
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::limits::ENTRY_ROWS;
+use crate::ops::deferred::{self, Deferred};
 use crate::reply::{Outcome, Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::{assign, trace};
@@ -66,6 +67,7 @@ fn within<S: Store>(
     };
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
+    tx.deferred = Deferred::of(entry);
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     // Each command has a verb, or the batch could not have been read.
@@ -86,6 +88,7 @@ fn within<S: Store>(
         replies.push(outcome);
     }
     tx.caller = 0;
+    deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
     trace::write(&mut tx)?;
@@ -124,7 +127,7 @@ fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError
     if let Err(refusal) = op.validate() {
         return Ok(Err(refusal));
     }
-    match op.apply(tx) {
+    match deferred::apply(tx, op) {
         Ok(reply) => Ok(Ok(reply)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
         Err(Stop::Store(error)) => Err(error),

@@ -130,7 +130,7 @@ impl<'a, S: Store> Digested<'a, S> {
     /// Sets a row that is known to be absent.
     pub(crate) fn insert(&mut self, key: &Key, value: Bytes) -> Result<(), StoreError> {
         // A row that cannot be read is the store's to report.
-        if CHECKS_WRITES && matches!(self.store.get(key), Ok(Some(_))) {
+        if CHECKS_WRITES && matches!(self.store.get_for_check(key), Ok(Some(_))) {
             return Err(contradiction("already exists", key));
         }
         self.replace(key, None, value)
@@ -146,7 +146,7 @@ impl<'a, S: Store> Digested<'a, S> {
 
     /// Removes a row whose value is known.
     pub(crate) fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
-        if CHECKS_WRITES && self.store.get(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
+        if CHECKS_WRITES && self.store.get_for_check(key).is_ok_and(|row| row.is_none_or(|row| row != old)) {
             return Err(contradiction("has an unexpected value", key));
         }
         self.subtract(key, old);

@@ -36,6 +36,7 @@ mod owner;
 mod precheck;
 mod quotas;
 pub mod read;
+mod receipts;
 mod refusal;
 pub mod reply;
 mod routes;
@@ -63,7 +64,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 2;
+pub const FORMAT_VERSION: u32 = 3;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -30,6 +30,10 @@ pub const COMMAND_ROWS_MAX: u64 = 16_384;
 /// from the rest of the batch is left to ticks.
 pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 
+/// Publishes of one entry share a chunk up to this many messages. One message that stays keeps all of it.
+pub const JOINED_MESSAGES_MAX: usize = 256;
+/// The same in bytes.
+pub const JOINED_BYTES_MAX: usize = 256 * 1024;
 /// A row of a trace that has so many bytes gets no more.
 pub const TRACE_ROW_BYTES: usize = 16 * 1024;
 

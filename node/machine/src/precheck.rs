@@ -12,7 +12,7 @@ use crate::store::{Read, StoreError};
 use crate::subs::capacity::refusal_of;
 use crate::tables::row::{self, Producer, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
-use crate::{lookup, quotas};
+use crate::{lookup, quotas, receipts};
 
 /// Whether a queue or one of its subscriptions has a limit, so that what is published to it may be refused;
 /// nothing if there is no such queue.
@@ -65,7 +65,7 @@ pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> 
 
 pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = session(store, command.producer, command.epoch)?;
-    let is_known = row.is_some() && store.get(&key::receipt(command.producer, command.seq))?.is_some();
+    let is_known = row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();
     if is_known {
         return Ok(());
     }

@@ -19,6 +19,11 @@ pub trait Read {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
+    /// [`Read::get`] for an internal check that production builds leave out. A store that counts can skip it.
+    fn get_for_check(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.get(key)
+    }
+
     /// The first row with `from <= key < to`.
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError>;
 

@@ -10,6 +10,8 @@ use quorate_simpoint::{Bug, planted};
 use crate::digest::Digested;
 use crate::effect::Effect;
 use crate::error::Stop;
+use crate::ops::deferred::Deferred;
+use crate::receipts::Receipts;
 use crate::slots::Slots;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent};
@@ -29,6 +31,9 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) traced: Vec<(QueueId, Event)>,
     /// What is to be forwarded after the commands.
     pub(crate) unsent: Vec<Unsent>,
+    /// Acknowledgements and publishes that were answered, and are not written yet.
+    pub(crate) deferred: Deferred,
+    pub(crate) receipts: Receipts,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -63,10 +68,9 @@ impl<'a, S: Store> Tx<'a, S> {
     pub(crate) fn begin(store: &'a mut S, time_ms: u64, budget: Budget) -> Result<Self, StoreError> {
         let mut rows = Digested::open(store)?;
         let old = rows.get(&key::now())?;
-        let now_ms = match planted(Bug::TimeGoesBack) {
-            true => time_ms,
-            false => time::now_ms(&rows)?.max(time_ms),
-        };
+        rows.work(1); // the format counts this read twice
+        let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
+        let now_ms = if planted(Bug::TimeGoesBack) { time_ms } else { before_ms.max(time_ms) };
         rows.replace(&key::now(), old.as_deref(), row::of_u64(now_ms))?;
         Ok(Self {
             rows,
@@ -76,6 +80,8 @@ impl<'a, S: Store> Tx<'a, S> {
             steps: Vec::new(),
             traced: Vec::new(),
             unsent: Vec::new(),
+            deferred: Deferred::default(),
+            receipts: Receipts::default(),
             some_unsent: None,
             numbers_from: None,
             budget,
@@ -145,6 +151,14 @@ impl<'a, S: Store> Tx<'a, S> {
     pub(crate) fn within<T>(&mut self, rows: u64, work: impl FnOnce(&mut Self) -> T) -> T {
         let whole = self.budget.rows_max;
         self.budget.rows_max = whole.min(self.rows.touched() + rows);
+        let done = work(self);
+        self.budget.rows_max = whole;
+        done
+    }
+
+    /// Does all of `work`, for which room was reserved before.
+    pub(crate) fn reserved<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let whole = std::mem::replace(&mut self.budget.rows_max, u32::MAX.into());
         let done = work(self);
         self.budget.rows_max = whole;
         done

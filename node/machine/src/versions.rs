@@ -17,7 +17,7 @@ use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::FORMAT_VERSION;
-use crate::command::{Batch, Op};
+use crate::command::{Batch, Bodies, Op};
 use crate::store::{Read, StoreError};
 use crate::tables::{key, row};
 
@@ -27,6 +27,10 @@ pub const FIRST: u32 = 1;
 /// printable characters. A copy keeps its publisher's `forwarded-…` headers, and only the history of a
 /// forwarded message counts as a loop.
 pub const OWNERS: u32 = 2;
+
+/// The commands of an entry share rows: acknowledgements are applied as ranges, publishes to a queue form one
+/// chunk, and receipts of transactions are stored in pages. A lease leaves the lane of its key unchanged.
+pub const BATCHED: u32 = 3;
 
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,8 +133,11 @@ pub fn active(store: &impl Read) -> Result<u32, StoreError> {
     Ok(row::get_u32(store, &key::version())?.unwrap_or(FIRST))
 }
 
-/// Reads an entry whole, or says why this program cannot.
-pub(crate) fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
+/// Reads an entry whole.
+///
+/// # Errors
+/// Why a program of these versions cannot.
+pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
     // Of another version nothing else can be trusted to be what it looks like, so that is what is said first.
     if let Some(found) = of_entry(entry).filter(|version| !versions.read(*version)) {
         return Err(Unreadable::Version { found, reads: versions });
@@ -152,8 +159,9 @@ pub(crate) fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadabl
     }
     // What was dropped is missing from the length: entries are written by the same code, which has one
     // encoding for a batch.
-    match entry.len().checked_sub(batch.encoded_len()) {
-        Some(0) => Ok(batch),
+    let bodies = if found >= BATCHED { Bodies::of(entry)? } else { Bodies::default() };
+    match entry.len().checked_sub(batch.encoded_len() + bodies.encoded_len()) {
+        Some(0) => bodies.restore(batch),
         Some(bytes) => Err(Unreadable::UnknownFields { bytes }),
         None => Err(Unreadable::Undecodable("its encoding is not canonical".into())),
     }

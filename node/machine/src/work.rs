@@ -86,6 +86,9 @@ pub enum Kind {
     /// Copies of as many messages as `end` says were forwarded, or could not be, the first of those that
     /// waited; the steps after it are of their publishes. Of an entry, after its commands.
     Forwarded,
+    /// The messages from `first` to `end` continue the chunk of an earlier publish of this entry. Of a
+    /// publish.
+    Joined,
 }
 
 /// The number of a key in steps.

@@ -37,7 +37,7 @@ impl Parts {
         let op = Op::RaiseVersion(RaiseVersion { to });
         let version = self.replica.written_version();
         let command = [Measured::of(op).map_err(|refusal| NotChanged::Busy(refusal.to_string()))?];
-        let entry = Batch::pack(version, self.time.now_ms(), &command);
+        let entry = Batch::pack(version, self.time.now_ms(), command.into());
         let proposed = self.replica.propose_in(leadership.term, entry);
         let outcome = tokio::time::timeout(RAISE_TIMEOUT, proposed).await;
         match outcome.map_err(|_| NotChanged::Unknown)?.map_err(not_changed)? {

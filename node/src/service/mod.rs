@@ -216,6 +216,11 @@ impl Service {
         self.0.stopping.is_cancelled()
     }
 
+    /// A token that is cancelled when the node stops, or by its holder.
+    pub fn until_stopping(&self) -> CancellationToken {
+        self.0.stopping.child_token()
+    }
+
     /// Waits for the tasks of all streams; they end once the node is stopping.
     pub async fn join(&self) {
         self.0.streams.close();
@@ -236,6 +241,18 @@ impl Service {
         let context = self.admit_node(namespace)?;
         let principal = self.authenticate(self.shard(&context)?, credentials).await?;
         let context = Context::new(principal, context.namespace().to_owned(), context.shard());
+        self.let_ask(&context).await?;
+        Ok(context)
+    }
+
+    /// Admits another request that arrived together with an admitted one, without authenticating again.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub async fn admit_another(&self, first: &Context, namespace: String) -> Result<Context, AdmitError> {
+        let context = self.admit_node(namespace)?;
+        let context =
+            Context::new(first.principal().clone(), context.namespace().to_owned(), context.shard());
         self.let_ask(&context).await?;
         Ok(context)
     }

@@ -163,6 +163,12 @@ bugs! {
     CopyUnguarded = "copy-unguarded", "P6";
     /// A transaction that is refused leaves what it had done until then.
     TransactionHalf = "transaction-half", "P6";
+    /// A transaction that is refused leaves its messages in the chunk that it shares with others.
+    RefusedStepPublishes = "refused-step-publishes", "P6";
+    /// A transaction that is repeated in another entry does not find its receipt in the page.
+    RegroupedStepRepeated = "regrouped-step-repeated", "P6";
+    /// One of the acknowledgements that an entry has deferred is not written.
+    DeferredRunLost = "deferred-run-lost", "P6";
     /// A producer session that was taken over still takes what its former holder sends.
     EpochNotChecked = "epoch-not-checked", "P5";
     /// A producer session that was taken over may be resumed by its former holder.

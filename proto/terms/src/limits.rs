@@ -97,6 +97,10 @@ pub const SETTLE_REQUEST_RANGES_MAX: usize = 4096;
 pub const SETTLE_REQUEST_MESSAGES_MAX: u64 = 262_144;
 /// Most requirements of a transaction, most batches that it publishes, and most keys that it writes.
 pub const TRANSACTION_PARTS_MAX: usize = 256;
+/// Transactions in one request of a commit stream.
+pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
+/// Requests of a commit stream that are processed at a time.
+pub const COMMIT_REQUESTS_MAX: usize = 8;
 /// Most messages that a transaction publishes.
 pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
 /// Most subscriptions that the publishes of a transaction reach: for each batch, those of each queue that

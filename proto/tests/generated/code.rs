@@ -73,7 +73,9 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
         }
     }
     let line = |(name, most): (String, &str)| {
-        format!("impl Parts for {} {{ const MAX: usize = {most}; }}\n", in_rust(&name))
+        // Its transactions are one level further down.
+        let depth = if name == ".quorate.v1.CommitRequest" { " const DEPTH: usize = 3;" } else { "" };
+        format!("impl Parts for {} {{ const MAX: usize = {most};{depth} }}\n", in_rust(&name))
     };
     most.into_iter().map(line).collect()
 }

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message as _;
-use quorate_machine::command::{Batch, Caller, Grant, Op, Permission, PutUser, User};
+use quorate_machine::command::{Caller, Grant, Op, Permission, PutUser, User};
+use quorate_machine::versions;
 
 use super::log::CommittedLog;
 use super::report::Report;
+use crate::world::NEXT;
 
 const CHECK: &str = "permitted";
 
@@ -28,7 +29,7 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
     for index in log.first()..log.end() {
         let Some(entry) = log.get(index) else { continue };
         let Some(bytes) = &entry.bytes else { continue };
-        let commands = Batch::decode(bytes.clone()).map_or_else(|_| Vec::new(), |batch| batch.commands);
+        let commands = versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         for command in commands {
             let Some(op) = command.op else { continue };
             match users.asks(command.caller) {

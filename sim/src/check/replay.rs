@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message as _;
-use quorate_machine::command::Batch;
 use quorate_machine::limits::{ENTRY_ROWS, ENTRY_WEIGHT};
+use quorate_machine::versions;
 use quorate_machine::{MemoryStore, apply_as, check, read};
 use quorate_model::compare;
 use quorate_model::naive::Naive;
@@ -91,7 +90,7 @@ impl Replay {
 
     fn apply(&mut self, index: u64, bytes: &Bytes, at: Duration, report: &mut Report) {
         self.entries += 1;
-        let batch = Batch::decode(bytes.clone());
+        let batch = versions::read(NEXT, bytes);
         let applied = match apply_as(NEXT, &mut self.store, bytes) {
             Ok(applied) => applied,
             Err(error) => {
@@ -191,7 +190,7 @@ mod tests {
     #[test]
     fn another_state_than_the_log_s_is_seen() {
         let (mut written, mut replay) = (written(), Replay::default());
-        let entry = Batch::new(1, vec![create("r").into()]).encode();
+        let entry = quorate_machine::command::Batch::new(1, vec![create("r").into()]).encode();
         written.apply(Duration::from_millis(3), 3, Some(&entry), [9; 16]);
         assert_eq!(found(&mut written, &mut replay), [REFERENCE]);
     }

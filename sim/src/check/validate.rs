@@ -2,13 +2,13 @@
 //! anything. Neither does an entry grow longer than peers take, nor one of several commands than a proposer
 //! packs.
 
-use prost::Message as _;
-use quorate_machine::command::Batch;
 use quorate_machine::limits::ENTRY_BYTES_MAX;
+use quorate_machine::versions;
 use quorate_node::shards::proposal::Limits;
 
 use super::log::CommittedLog;
 use super::report::Report;
+use crate::world::NEXT;
 
 const CHECK: &str = "lawful-log";
 
@@ -20,9 +20,11 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) {
         if bytes.len() > ENTRY_BYTES_MAX {
             report.safety("P8", CHECK, entry.at, format!("entry {index} has {} bytes", bytes.len()));
         }
-        let commands = Batch::decode(bytes.clone()).map_or_else(|_| Vec::new(), |batch| batch.commands);
+        let commands = versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
         let packed_max = Limits::default().entry_bytes;
-        if commands.len() > 1 && bytes.len() > packed_max {
+        // The proposer counts commands as they are before their messages are grouped.
+        let packed: usize = commands.iter().map(prost::Message::encoded_len).sum();
+        if commands.len() > 1 && packed > packed_max {
             let what = format!("entry {index} of {} commands has {} bytes", commands.len(), bytes.len());
             report.safety("P8", CHECK, entry.at, what);
         }

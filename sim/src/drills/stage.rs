@@ -58,6 +58,7 @@ impl Stage {
             // A node that finds damage must not get over it unseen.
             rejoin: false,
             nodes_move: true,
+            program: quorate_machine::Versions::OWN,
             ..plan.world(dir, 2)
         });
         let (books, kept_down, power_failures) = Default::default();

@@ -168,6 +168,11 @@ impl Plan {
             rejoin: self.rejoin,
             pods: self.pods,
             nodes_move: self.kinds.contains(&Kind::Move),
+            program: if self.kinds.contains(&Kind::Upgrade) {
+                crate::world::FIRST
+            } else {
+                quorate_machine::Versions::OWN
+            },
         }
     }
 }

@@ -88,6 +88,7 @@ fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
         rejoin: false,
         pods: false,
         nodes_move: false,
+        program: quorate_machine::Versions::OWN,
     }
 }
 

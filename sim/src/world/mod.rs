@@ -15,7 +15,7 @@ pub(crate) use client::{ClientHost, GUEST, ROOT, token_of};
 pub(crate) use clock::HostClock;
 pub(crate) use gate::Gate;
 pub(crate) use net::{Latency, Net};
-pub(crate) use node::{LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
+pub(crate) use node::{FIRST, LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
 pub(crate) use phase::{Cause, Ended, Phase};
 pub(crate) use random::Seeded;
 pub(crate) use runner::DiskSpeed;
@@ -59,6 +59,8 @@ pub(crate) struct WorldOptions {
     pub(crate) pods: bool,
     /// Whether nodes may come back under other addresses.
     pub(crate) nodes_move: bool,
+    /// The format versions of the program that the nodes begin with.
+    pub(crate) program: quorate_machine::Versions,
 }
 
 /// Nodes, clients, and what is between them.

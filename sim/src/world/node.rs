@@ -46,6 +46,9 @@ pub(crate) enum Order {
     Raise,
 }
 
+/// The program that an upgrade begins with: it reads and writes only the first version.
+pub(crate) const FIRST: Versions = Versions { reads_from: 1, reads_to: 1, writes: 1 };
+
 /// The program that follows this one: it reads and writes one more version.
 pub(crate) const NEXT: Versions = Versions {
     reads_from: Versions::OWN.reads_from,
@@ -102,7 +105,7 @@ impl NodeHost {
             space: Arc::new(Space::new(options.thin_disks.contains(&id))),
             rng: RefCell::new(rng),
             lives: Cell::new(0),
-            program: Cell::new(Versions::OWN),
+            program: Cell::new(options.program),
             backup: RefCell::default(),
             scheduled_backups: RefCell::default(),
             runtime: Cell::new(None),

@@ -1,9 +1,12 @@
 //! Connects the load generator to a cluster: producers and consumers, spread over the benchmark's queues.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::Map;
-use quorate_client::{Client, Delivery, Error, Pending, Raw, Receipt};
+use quorate_client::{Client, Delivery, Error, Message, Pending, Raw, Receipt};
 use quorate_load::{Broker, Consumer, Producer};
 
 use super::Args;
@@ -12,7 +15,7 @@ use crate::Failure;
 /// Connections of all producers, and as many of all consumers.
 const CONNECTIONS_MAX: u32 = 64;
 /// Most deliveries taken at once, so that acknowledgements leave meanwhile.
-const BATCH: usize = 32;
+pub(super) const BATCH: u32 = 32;
 
 /// A cluster as several programs use it that know nothing of one another.
 pub(super) struct Cluster {
@@ -23,6 +26,15 @@ pub(super) struct Cluster {
     window: u32,
     /// Of a consumer.
     credit: u32,
+    batch: u32,
+    keys: Option<Keys>,
+}
+
+/// Message keys, which all producers use in turn.
+#[derive(Clone)]
+struct Keys {
+    count: u32,
+    next: Arc<AtomicU64>,
 }
 
 impl Cluster {
@@ -31,7 +43,21 @@ impl Cluster {
         let share = u64::from(args.window) * u64::from(args.producers) / u64::from(args.consumers);
         let credit = u32::try_from((share * 2).clamp(256, 16_384)).unwrap_or(16_384);
         let (producing, consuming) = (clients(args)?, clients(args)?);
-        Ok(Self { producing, consuming, queues: queues.to_vec(), window: args.window, credit })
+        let keys = args.keys.map(|count| Keys { count, next: Arc::default() });
+        Ok(Self {
+            producing,
+            consuming,
+            queues: queues.to_vec(),
+            window: args.window,
+            credit,
+            batch: BATCH,
+            keys,
+        })
+    }
+
+    /// Its consumers take up to this many deliveries at once.
+    pub(super) fn taking(self, batch: u32) -> Self {
+        Self { batch, credit: self.credit.max(2 * batch), ..self }
     }
 
     /// The connection of the consumer with this index.
@@ -57,24 +83,28 @@ impl Broker for Cluster {
     async fn producer(&self, index: usize) -> Result<Publisher, Error> {
         let client = &self.producing[index % self.producing.len()];
         let queue = client.raw_queue(self.queue(index));
-        Ok(Publisher(queue.producer().window(self.window).open().await?))
+        Ok(Publisher(queue.producer().window(self.window).open().await?, self.keys.clone()))
     }
 
     async fn consumer(&self, index: usize) -> Result<Subscriber, Error> {
         let queue = self.consuming(index).raw_queue(self.queue(index));
-        Ok(Subscriber(queue.consumer().credit(self.credit).attach().await?))
+        Ok(Subscriber(queue.consumer().credit(self.credit).attach().await?, self.batch as usize))
     }
 }
 
 /// See [`Producer`].
-pub(super) struct Publisher(quorate_client::Producer<Bytes, Raw>);
+pub(super) struct Publisher(quorate_client::Producer<Bytes, Raw>, Option<Keys>);
 
 impl Producer for Publisher {
     type Error = Error;
     type Confirm = Map<Pending, fn(Result<Receipt, Error>) -> Result<(), Error>>;
 
     async fn send(&mut self, body: Bytes) -> Result<Self::Confirm, Error> {
-        let pending = self.0.send(body).await?;
+        let mut message = Message::new(body);
+        if let Some(Keys { count, next }) = &self.1 {
+            message = message.key((next.fetch_add(1, Ordering::Relaxed) % u64::from(*count)).to_string());
+        }
+        let pending = self.0.send(message).await?;
         Ok(pending.map(|receipt| receipt.map(drop)))
     }
 
@@ -84,7 +114,7 @@ impl Producer for Publisher {
 }
 
 /// See [`Consumer`].
-pub(super) struct Subscriber(quorate_client::Consumer<Bytes, Raw>);
+pub(super) struct Subscriber(quorate_client::Consumer<Bytes, Raw>, usize);
 
 impl Consumer for Subscriber {
     type Error = Error;
@@ -93,7 +123,7 @@ impl Consumer for Subscriber {
     async fn next(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<bool, Error> {
         let Some(first) = self.0.next().await else { return Ok(false) };
         batch.push(first?);
-        while batch.len() < BATCH
+        while batch.len() < self.1
             && let Some(delivery) = self.0.try_next()
         {
             batch.push(delivery?);

@@ -6,9 +6,9 @@ mod workflow;
 
 use std::time::Duration;
 
-use quorate_client::{Client, QueueSettings, Random as _, SystemRandom};
+use quorate_client::{Client, DeliveryOrder, NewQueue, Random as _, SystemRandom};
 use quorate_load::{BYTES_MIN, Backlog, Load, Run};
-use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX};
+use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, TRANSACTION_PARTS_MAX};
 use tokio::time::Instant;
 
 use super::Failure;
@@ -17,7 +17,7 @@ use super::stop::Stop;
 use super::units::{duration, size};
 use cluster::Cluster;
 use report::Report;
-use workflow::Workflow;
+use workflow::{Shape, Workflow};
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -62,12 +62,21 @@ Examples:
     quorate bench transact --seconds 2
   Measure the latency of one transaction at a time:
     quorate bench transact --producers 1 --window 1 --consumers 1 --seconds 2
+
+  Update 10,000 keys with a version check, in order by key:
+    quorate bench transact --kv-keys 10000 --keys 10000 --seconds 2
 ")]
-    Transact(Args),
+    Transact {
+        #[command(flatten)]
+        shape: Shape,
+        #[command(flatten)]
+        args: Args,
+    },
 }
 
-/// Producers of a workflow hold back while so many messages wait for a worker.
-const WAITING: u32 = 512;
+/// Producers of a workflow hold back while twice its depth waits for each worker, or this many in all.
+const WAITING_MIN: u32 = 512;
+
 /// A run whose consumers receive nothing for so long has lost something.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -89,6 +98,9 @@ pub(super) struct Args {
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
+    /// Give messages one of this many keys in turn, and deliver them in order by key [default: no keys].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keys: Option<u32>,
     /// Total publish rate of all producers, in messages per second [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
@@ -124,7 +136,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Publish(args) => (args, Work::Publish),
         Cmd::Receive { messages, args } => (args, Work::Receive(messages)),
         Cmd::Pipeline(args) => (args, Work::Pipeline),
-        Cmd::Transact(args) => (args, Work::Transact),
+        Cmd::Transact { shape, args } => (args, Work::Transact(shape)),
     };
     if work != Work::Publish && args.consumers < args.queues {
         return Err(Failure::usage(
@@ -132,10 +144,13 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             "each queue needs at least one consumer: raise --consumers or lower --queues",
         ));
     }
+    if let Work::Transact(shape) = work {
+        shape.check(args.consumers)?;
+    }
     let client = args.options.client()?;
     let prefix = format!("bench-{:08x}", SystemRandom.next_u64() >> 32);
     let mut names: Vec<String> = (0..args.queues).map(|i| format!("{prefix}-{i}")).collect();
-    if work == Work::Transact {
+    if matches!(work, Work::Transact(_)) {
         names.push(format!("{prefix}-next"));
     }
     let mut stop = Stop::listen()?;
@@ -159,16 +174,20 @@ enum Work {
     Receive(u64),
     Pipeline,
     /// The last of the queues gets what follows.
-    Transact,
+    Transact(Shape),
 }
 
 async fn measure(client: &Client, args: &Args, names: &[String], work: Work) -> Result<Report, Failure> {
+    let mut queue = NewQueue::default();
+    if args.keys.is_some() {
+        queue.default_subscription.order = DeliveryOrder::Key;
+    }
     for name in names {
-        client.queues().create(name, QueueSettings::default()).await?;
+        client.queues().create(name, queue.clone()).await?;
     }
     match work {
         Work::Receive(messages) => drain(args, names, messages).await,
-        Work::Transact => steps(client, args, names).await,
+        Work::Transact(shape) => steps(client, args, names, shape).await,
         Work::Publish | Work::Pipeline => flow(client, args, names, work).await,
     }
 }
@@ -191,15 +210,16 @@ async fn flow(client: &Client, args: &Args, names: &[String], work: Work) -> Res
 }
 
 /// A load whose consumers work by transactions.
-async fn steps(client: &Client, args: &Args, names: &[String]) -> Result<Report, Failure> {
+async fn steps(client: &Client, args: &Args, names: &[String], shape: Shape) -> Result<Report, Failure> {
     let Some((next, names)) = names.split_last() else { return Err(Failure::new("no queues", "")) };
     let from = Instant::now() + args.warmup;
-    let workflow = Workflow::new(Cluster::new(args, names)?, args.consumers, next, from);
+    let workflow =
+        Workflow::new(Cluster::new(args, names)?.taking(shape.depth), args.consumers, shape, next, from);
     // Producers are faster than transactions: without a bound, messages would mostly wait.
-    let load = Load { waiting: Some(WAITING), ..args.load() };
+    let load = Load { waiting: Some((2 * shape.depth * args.consumers).max(WAITING_MIN)), ..args.load() };
     let outcome = Run::pipeline(&workflow, load).await?.finish().await;
     let (steps, commit) = workflow.committed();
-    let mut report = Report::new(Work::Transact, args.size, args.seconds as f64, outcome);
+    let mut report = Report::new(Work::Transact(shape), args.size, args.seconds as f64, outcome);
     report.commit = commit;
     let published = stored(client, std::slice::from_ref(next)).await?;
     report.verified &= published >= steps && (report.errors > 0 || published == steps);
@@ -228,9 +248,13 @@ async fn stored(client: &Client, names: &[String]) -> Result<u64, Failure> {
 async fn clean(client: &Client, args: &Args, names: &[String], work: Work) -> Result<(), Failure> {
     let queues = client.queues();
     let mut trouble = Ok(());
-    if let (Work::Transact, Some(next)) = (work, names.last()) {
-        for index in 0..args.consumers as usize {
-            if let Err(error) = client.transaction().delete(&workflow::key(next, index)).commit().await {
+    if let (Work::Transact(shape), Some(next)) = (work, names.last()) {
+        let keys: Vec<String> =
+            (0..shape.keys(args.consumers)).map(|index| workflow::key(next, index)).collect();
+        for some in keys.chunks(TRANSACTION_PARTS_MAX) {
+            if let Err(error) =
+                some.iter().fold(client.transaction(), |all, key| all.delete(key)).commit().await
+            {
                 trouble =
                     Err(Failure::from(error).about(&format!("failed to delete the keys under {next}/")));
                 break;

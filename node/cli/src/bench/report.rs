@@ -71,7 +71,7 @@ impl Report {
             Work::Publish => "publish",
             Work::Receive(_) => "receive",
             Work::Pipeline => "pipeline",
-            Work::Transact => "transact",
+            Work::Transact(_) => "transact",
         }
     }
 
@@ -95,10 +95,10 @@ impl Report {
         if !matches!(self.work, Work::Receive(_)) {
             object["confirm_us"] = percentiles(self.confirm);
         }
-        if matches!(self.work, Work::Pipeline | Work::Transact) {
+        if matches!(self.work, Work::Pipeline | Work::Transact(_)) {
             object["end_to_end_us"] = percentiles(self.end_to_end);
         }
-        if self.work == Work::Transact {
+        if matches!(self.work, Work::Transact(_)) {
             object["commit_us"] = percentiles(self.commit);
         }
         object
@@ -130,7 +130,7 @@ impl Report {
                 add("confirm", self.confirm);
                 add("end to end", self.end_to_end);
             }
-            Work::Transact => {
+            Work::Transact(_) => {
                 add("confirm", self.confirm);
                 add("end to end", self.end_to_end);
                 add("transaction", self.commit);

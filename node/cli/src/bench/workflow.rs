@@ -1,15 +1,49 @@
 //! The `bench transact` workload: for each message, a worker acknowledges it, records its progress in a key
 //! and publishes a follow-up message, all in one transaction.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use quorate_client::{Client, Delivery, Error};
 use quorate_load::{Broker, Consumer, Percentiles, Tally};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, Publisher, Subscriber};
+use super::cluster::{BATCH, Cluster, Publisher, Subscriber};
+use crate::Failure;
+
+/// The transactions of a workflow.
+#[derive(clap::Args, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// Maximum transactions in flight per worker, 1 to 1024.
+    #[arg(long, value_name = "N", default_value_t = BATCH, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub(super) depth: u32,
+    /// Write this many KV keys in turn, up to 500000, and require the version of each [default: one key per
+    /// worker, no requirement].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=500_000))]
+    kv_keys: Option<u32>,
+}
+
+impl Shape {
+    /// The KV keys of all workers.
+    pub(super) fn keys(self, workers: u32) -> usize {
+        self.kv_keys.unwrap_or(workers) as usize
+    }
+
+    /// Transactions in flight must not require the same key, or all but one would be refused.
+    pub(super) fn check(self, workers: u32) -> Result<(), Failure> {
+        let in_flight = self.depth * workers;
+        match self.kv_keys {
+            Some(keys) if keys < in_flight => Err(Failure::usage(
+                format!("{keys} KV keys are too few for {in_flight} transactions in flight"),
+                "raise --kv-keys, or lower --depth or --consumers",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
 
 /// A cluster whose consumers work by transactions.
 pub(super) struct Workflow {
@@ -23,6 +57,8 @@ pub(super) struct Workflow {
 struct Steps {
     /// The queue that they publish to.
     next: String,
+    shape: Shape,
+    workers: u32,
     /// What was committed before is not timed.
     from: Instant,
     done: mpsc::Sender<Tally>,
@@ -30,9 +66,9 @@ struct Steps {
 
 impl Workflow {
     /// Steps of so many workers that publish to the queue `next` and are timed from that moment on.
-    pub(super) fn new(cluster: Cluster, workers: u32, next: &str, from: Instant) -> Self {
+    pub(super) fn new(cluster: Cluster, workers: u32, shape: Shape, next: &str, from: Instant) -> Self {
         let (done, tallies) = mpsc::channel(workers as usize);
-        Self { cluster, steps: Steps { next: next.to_owned(), from, done }, tallies }
+        Self { cluster, steps: Steps { next: next.to_owned(), shape, workers, from, done }, tallies }
     }
 
     /// How many steps were committed, and how long a commit took; once all workers have finished.
@@ -45,7 +81,7 @@ impl Workflow {
     }
 }
 
-/// Where the worker of this index writes down how far it is.
+/// A key in which workers record their progress.
 pub(super) fn key(next: &str, index: usize) -> String {
     format!("{next}/{index}")
 }
@@ -60,10 +96,12 @@ impl Broker for Workflow {
     }
 
     async fn consumer(&self, index: usize) -> Result<Worker, Error> {
+        let Steps { next, shape, workers, .. } = &self.steps;
+        let own = (index..shape.keys(*workers)).step_by(*workers as usize);
         Ok(Worker {
             messages: self.cluster.consumer(index).await?,
             client: self.cluster.consuming(index).clone(),
-            key: key(&self.steps.next, index),
+            keys: own.map(|index| (key(next, index), 0)).collect(),
             steps: self.steps.clone(),
             tally: Tally::default(),
         })
@@ -74,7 +112,8 @@ impl Broker for Workflow {
 pub(super) struct Worker {
     messages: Subscriber,
     client: Client,
-    key: String,
+    /// With their versions, the next one first.
+    keys: VecDeque<(String, u64)>,
     steps: Steps,
     tally: Tally,
 }
@@ -98,19 +137,25 @@ impl Consumer for Worker {
     async fn ack(&mut self, batch: &mut Vec<Delivery<Bytes>>) -> Result<(), Error> {
         let began = Instant::now();
         let next = self.client.raw_queue(&self.steps.next);
-        let step = |delivery: Delivery<Bytes>| {
-            let body = delivery.value.clone();
-            let position = delivery.position.to_string();
-            self.client.transaction().ack(&delivery).put(&self.key, position).publish(&next, body).commit()
+        let (is_versioned, count) = (self.steps.shape.kv_keys.is_some(), batch.len());
+        let step = |(nth, delivery): (usize, Delivery<Bytes>)| {
+            let nth = nth % self.keys.len();
+            let (key, version) = &self.keys[nth];
+            let mut step = self.client.transaction().ack(&delivery).put(key, delivery.position.to_string());
+            if is_versioned {
+                step = step.require_version(key, *version);
+            }
+            step.publish(&next, delivery.value).commit().map(move |done| (nth, done))
         };
-        let mut steps: FuturesUnordered<_> = batch.drain(..).map(step).collect();
-        while let Some(step) = steps.next().await {
-            step?;
+        let mut steps: FuturesUnordered<_> = batch.drain(..).enumerate().map(step).collect();
+        while let Some((nth, done)) = steps.next().await {
+            self.keys[nth].1 = done?.versions.first().copied().unwrap_or(0);
             self.tally.messages += 1;
             if began >= self.steps.from {
                 self.tally.record(began.elapsed());
             }
         }
+        self.keys.rotate_left(count % self.keys.len());
         Ok(())
     }
 

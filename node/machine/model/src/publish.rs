@@ -141,7 +141,10 @@ impl Queue {
             let first_position = known.unwrap_or_else(|| self.append(message.clone(), now_ms));
             positions.push(PositionRun { first_position, count: 1, duplicate: known.is_some() });
         }
-        self.batch(&positions, now_ms);
+        let first = positions.first().map_or(0, |run| run.first_position);
+        let is_this = |step: &Step| (step.kind, step.queue, step.first) == (Kind::Joined, self.id, first);
+        let is_joined = !fresh.is_empty() && take_first(told, is_this).is_some();
+        self.batch(&positions, now_ms, is_joined);
         self.leave_unseen(told);
         if !fresh.is_empty() {
             self.make_room(told, effects);
@@ -268,9 +271,8 @@ impl Queue {
     }
 
     /// Notes which messages were stored together: those that follow each other without another between them
-    /// in the publish.
-    fn batch(&mut self, positions: &[PositionRun], published_at_ms: u64) {
-        let mut open = false;
+    /// in the publish. With `open`, they continue the batch before them.
+    fn batch(&mut self, positions: &[PositionRun], published_at_ms: u64, mut open: bool) {
         for run in positions {
             let first = run.first_position;
             match self.batches.last_mut() {

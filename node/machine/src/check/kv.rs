@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::view::{View, ensure, failed, scan};
 use crate::names::KvKey;
+use crate::receipts;
 use crate::reply::Transacted;
 use crate::store::Read;
-use crate::tables::row::{self, Namespace, Producer, Value};
+use crate::tables::row::{self, Namespace, Producer, Receipt, ReceiptPage, Value};
 use crate::tables::{Table, key};
 
 /// Checks the rows. Returns for each namespace what its counters should say; the last version only as the
@@ -32,9 +33,20 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<BTreeMap<u32, 
             key::last_u64(&key).map_err(failed)?,
         );
         let id = u64::from_be_bytes(id);
-        row::decode::<Transacted>(&key, value).map_err(failed)?;
+        let is_page = key.len() > key::receipt(id, seq).len();
+        if is_page {
+            for Receipt { seq, done } in row::decode::<ReceiptPage>(&key, value).map_err(failed)?.receipts {
+                let done: Transacted = row::decode(&key, done).map_err(failed)?;
+                ensure(receipts::stored(store, id, seq).map_err(failed)? == Some(done), || {
+                    format!("the receipt for transaction {seq} of producer {id} is misplaced or duplicated")
+                })?;
+            }
+        } else {
+            row::decode::<Transacted>(&key, value).map_err(failed)?;
+        }
         let producer: Option<Producer> = row::get(store, &key::producer(id)).map_err(failed)?;
         let needed = match producer {
+            Some(row) if is_page => row.paged,
             Some(row) => seq > row.transactions_acked,
             None => store.get(&key::garbage_producer(id)).map_err(failed)?.is_some(),
         };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 mod access;
 mod act;
+mod bodies;
 mod consumer;
 mod declare;
 mod forward;
@@ -24,6 +25,7 @@ mod user;
 
 pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
+pub(crate) use bodies::Bodies;
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};
@@ -40,7 +42,7 @@ pub use transact::{
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Subject, User};
 
-/// One entry of the log.
+/// One entry of the log. Read it with [`crate::versions::read`]: its messages may be stored behind it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
     /// Which version it takes to read it. The first field, also in time to come: see

@@ -4,12 +4,15 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use super::{Batch, Command, Op};
+use super::{Batch, Bodies, Command, Op};
 use crate::limits::{COMMAND_BYTES_MAX, ENTRY_HEAD_BYTES_MAX};
 use crate::reply::Refusal;
+use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
+/// Grouping its messages may make an entry slightly longer, so one near the size limit is left as it is.
+const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight, which are computed once.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,17 +52,27 @@ impl Measured {
 }
 
 impl Batch {
-    /// The bytes of an entry of a version with these commands: those of [`Batch::encode`].
-    pub fn pack(format_version: u32, time_ms: u64, commands: &[Measured]) -> Bytes {
+    /// The bytes of an entry of a version with these commands. [`crate::versions::read`] reads the same from
+    /// them as from [`Batch::encode`].
+    pub fn pack(format_version: u32, time_ms: u64, mut commands: Vec<Measured>) -> Bytes {
         let head = Batch { format_version, time_ms, commands: Vec::new() };
-        let bytes: usize = commands.iter().map(Measured::bytes).sum();
-        let mut entry = BytesMut::with_capacity(ENTRY_HEAD_BYTES_MAX + bytes);
+        let bytes = |commands: &[Measured]| commands.iter().map(Measured::bytes).sum::<usize>();
+        let mut bodies = Bodies::default();
+        if format_version >= BATCHED && bytes(&commands) <= GROUPED_BYTES_MAX {
+            bodies = Bodies::take(commands.iter_mut().filter_map(|sized| sized.command.op.as_mut()));
+        }
+        if bodies != Bodies::default() {
+            commands.iter_mut().for_each(|sized| sized.bytes = sized.command.encoded_len());
+        }
+        let mut entry =
+            BytesMut::with_capacity(ENTRY_HEAD_BYTES_MAX + bytes(&commands) + bodies.encoded_len());
         head.encode_raw(&mut entry);
         for sized in commands {
             encode_key(COMMANDS_TAG, WireType::LengthDelimited, &mut entry);
             encode_varint(sized.bytes as u64, &mut entry);
             sized.command.encode_raw(&mut entry);
         }
+        bodies.encode_raw(&mut entry);
         entry.freeze()
     }
 }
@@ -77,13 +90,12 @@ mod tests {
             Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
         };
         let create = Op::CreateQueue(CreateQueue { name: "x".repeat(90), ..CreateQueue::default() });
-        let verbs = [Op::Tick(Tick {}), publish(3), create, publish(100_000)];
+        let verbs = [Op::Tick(Tick {}), publish(3), create, publish(200_000)];
         let sized: Vec<Measured> = verbs.iter().cloned().map(|op| Measured::of(op).expect("short")).collect();
         let commands = verbs.map(Command::from).to_vec();
         let encoded = Batch::new(u64::MAX, commands).encode();
-        let packed = Batch::pack(FORMAT_VERSION, u64::MAX, &sized);
-        assert_eq!(packed, encoded);
         let bytes: usize = sized.iter().map(Measured::bytes).sum();
+        assert_eq!(Batch::pack(FORMAT_VERSION, u64::MAX, sized), encoded);
         assert!(encoded.len() > bytes && encoded.len() - bytes <= ENTRY_HEAD_BYTES_MAX);
     }
 

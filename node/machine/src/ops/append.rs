@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_simpoint::{Bug, local_clock_ms, planted};
 
+use super::deferred;
 use crate::command::QueueSettings;
 use crate::error::Stop;
 use crate::limits::{CHUNK_MESSAGES_WITH_ROWS_MAX, PRIORITY_MAX, PUBLISH_MESSAGES_MAX};
@@ -94,6 +95,20 @@ pub(super) struct Plan<'a> {
     messages: Messages<'a>,
     /// For each message the position at which the queue has it already; empty if none has an id.
     known: Vec<Option<u64>>,
+    is_deferred: bool,
+}
+
+/// [`plan`] for a command that may follow [deferred](super::deferred) ones.
+pub(super) fn plan_or_defer<'a, S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'a>,
+) -> Result<Plan<'a>, Stop> {
+    if deferred::admits(tx, queue.namespace, &[(queue, messages)], 0)? {
+        return Ok(Plan { queue, messages, known: Vec::new(), is_deferred: true });
+    }
+    deferred::write(tx)?;
+    plan(tx, queue, messages)
 }
 
 /// Looks at messages that are to enter a queue: those whose id it has already will not, the others need room.
@@ -114,13 +129,16 @@ pub(super) fn plan<'a, S: Store>(
     } else {
         check_room(tx, queue, messages.lengths)?;
     }
-    Ok(Plan { queue, messages, known })
+    Ok(Plan { queue, messages, known, is_deferred: false })
 }
 
 impl Plan<'_> {
     /// The messages enter the queue. Returns where all of them are.
     pub(super) fn carry_out<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<Vec<PositionRun>, StoreError> {
-        let Self { queue, messages, known } = self;
+        let Self { queue, messages, known, is_deferred } = self;
+        if is_deferred {
+            return deferred::push(tx, queue, messages);
+        }
         let Messages { lengths, bytes, attributes, .. } = messages;
         let (mut positions, mut superseded, mut at, mut offset) = (Vec::new(), Vec::new(), 0, 0);
         let have_rows =

@@ -8,6 +8,7 @@ mod close_producer;
 mod create_queue;
 mod create_sub;
 mod credit;
+pub(crate) mod deferred;
 mod delete_queue;
 mod delete_sub;
 mod detach;

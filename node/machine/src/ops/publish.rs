@@ -26,14 +26,15 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
-        let positions = append::plan(tx, id, all)?.carry_out(tx)?;
+        let positions = append::plan_or_defer(tx, id, all)?.carry_out(tx)?;
         return Ok(Reply::Published { positions });
     }
     let known = check_session(tx, id.namespace, &command)?;
     let mut positions = receipts(tx, id, &command, known)?;
     let skipped: usize = lengths[..known as usize].iter().map(|length| *length as usize).sum();
     let (again, rest) = (bytes.slice(..skipped), bytes.slice(skipped..));
-    let plan = append::plan(tx, id, Messages { lengths: &lengths[known as usize..], bytes: &rest, ..all })?;
+    let plan =
+        append::plan_or_defer(tx, id, Messages { lengths: &lengths[known as usize..], bytes: &rest, ..all })?;
     if planted(Bug::DedupIgnored) && known > 0 {
         append::write(tx, id, Messages { lengths: &lengths[..known as usize], bytes: &again, ..all })?;
     }

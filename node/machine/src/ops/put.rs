@@ -12,10 +12,11 @@ use crate::limits::{KV_BYTES_MAX, KV_KEYS_MAX};
 use crate::names::KvKey;
 use crate::quotas;
 use crate::reply::Refusal;
-use crate::store::{Store, StoreError};
+use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Value};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
+use crate::versions::BATCHED;
 
 /// The version of a key; 0 if it is absent.
 pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) -> Result<u64, StoreError> {
@@ -27,7 +28,8 @@ pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) 
 pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Result<u64, Stop> {
     let name = KvKey::of(&put.key)?;
     let key = key::kv(namespace, name);
-    let old: Option<Value> = row::get(&tx.rows, &key)?;
+    let stored = tx.rows.get(&key)?;
+    let old: Option<Value> = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
     let from = tx.numbers_from()?;
     let mut counts = *tx.namespace(namespace)?;
     counts.last_version = (counts.last_version + 1).max(from);
@@ -62,7 +64,11 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
         }
         *tx.namespace(namespace)? = counts;
         let value = Value { version, value: put.value.clone(), expires_ms };
-        tx.rows.put(&key, value.encode_to_vec().into())?;
+        let value = value.encode_to_vec().into();
+        match tx.version >= BATCHED {
+            true => tx.rows.replace(&key, stored.as_deref(), value)?,
+            false => tx.rows.put(&key, value)?,
+        }
     }
     tx.effects.push(changed(namespace, &put.key));
     Ok(version)

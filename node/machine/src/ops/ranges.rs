@@ -108,7 +108,7 @@ impl Range {
         full_ms - full_ms * u64::from(settings.jitter_percent.unwrap_or(0)) * drawn / 100_000
     }
 
-    fn token(&self, position: u64) -> u64 {
+    pub(super) fn token(&self, position: u64) -> u64 {
         self.first_token.wrapping_add(position - self.first)
     }
 

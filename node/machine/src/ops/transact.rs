@@ -7,30 +7,25 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, Messages};
-use super::producer_session::{current, current_in};
+use super::producer_session::current_in;
 use super::ranges::Range;
 use super::{put, require, reschedule, settle};
 use crate::command::{PublishTo, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
-use crate::store::{Read, Store, StoreError};
+use crate::store::{Store, StoreError};
 use crate::subs::park;
-use crate::tables::{Key, QueueId, key, row};
+use crate::tables::QueueId;
 use crate::tx::Tx;
-use crate::{lookup, routes};
+use crate::{lookup, receipts, routes};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
-    let acked_seq = match command.producer | command.epoch | command.seq {
-        0 => None,
-        _ => Some(check_session(tx, namespace, command)?),
-    };
+    let acked_seq = check_session(tx, namespace, command)?;
     if let Some(receipt) = receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
@@ -58,10 +53,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         Ok(done)
     })?;
-    if let Some(acked_seq) = acked_seq {
-        keep_receipt(tx, command, acked_seq, &done)?;
-    }
-    Ok(Reply::Transacted(done))
+    committed(tx, command, acked_seq, done)
 }
 
 /// What a transaction is bounded by that only the state tells: nothing of it can be left to the next entry.
@@ -208,8 +200,15 @@ fn route<S: Store>(
     Ok(())
 }
 
-/// Checks the session and the number. Returns up to where the producer has its receipts.
-fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Transact) -> Result<u64, Stop> {
+/// Checks the session, if there is one, and the number. Returns up to where the producer has its receipts.
+pub(super) fn check_session<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+) -> Result<Option<u64>, Stop> {
+    if command.producer | command.epoch | command.seq == 0 {
+        return Ok(None);
+    }
     let row = current_in(tx, namespace, command.producer, command.epoch)?;
     let (given, acked) = (command.seq, row.transactions_acked.max(command.acked_seq));
     if given <= acked {
@@ -219,33 +218,30 @@ fn check_session<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &Transac
         let what = "transactions without an acknowledged receipt";
         return Err(Refusal::LimitReached { what, limit: TRANSACTIONS_UNACKED_MAX }.into());
     }
-    Ok(acked)
+    Ok(Some(acked))
 }
 
 /// What came of it when it was carried out before.
-fn receipt<S: Store>(tx: &Tx<'_, S>, command: &Transact) -> Result<Option<Transacted>, StoreError> {
+pub(super) fn receipt<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Transact,
+) -> Result<Option<Transacted>, StoreError> {
     if command.producer == 0 || planted(Bug::TransactionRepeated) {
         return Ok(None);
     }
-    let found: Option<Transacted> = row::get(&tx.rows, &key::receipt(command.producer, command.seq))?;
+    let found = receipts::find(tx, command.producer, command.seq)?;
     Ok(found.map(|receipt| Transacted { duplicate: true, ..receipt }))
 }
 
-fn keep_receipt<S: Store>(
+/// Keeps the receipt if there is a session, and replies.
+pub(super) fn committed<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
-    acked_seq: u64,
-    done: &Transacted,
-) -> Result<(), Stop> {
-    let now_ms = tx.now_ms;
-    let row = current(tx, command.producer, command.epoch)?;
-    row.used_at_ms = now_ms;
-    row.transactions_acked = acked_seq;
-    let receipt = Bytes::from(done.encode_to_vec());
-    tx.rows.put(&key::receipt(command.producer, command.seq), receipt)?;
-    let (from, to) = (key::receipts(command.producer), key::receipt(command.producer, acked_seq).next());
-    while let Some((key, value)) = tx.rows.first(&from, &to)? {
-        tx.rows.remove(&Key::read(&key)?, &value)?;
+    acked_seq: Option<u64>,
+    done: Transacted,
+) -> Done {
+    if let Some(acked_seq) = acked_seq {
+        receipts::keep(tx, (command.producer, command.seq), acked_seq, &done)?;
     }
-    Ok(())
+    Ok(Reply::Transacted(done))
 }

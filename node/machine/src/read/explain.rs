@@ -246,7 +246,7 @@ fn keys(store: &impl Read, id: SubId, found: &mut Vec<Obstacle>) -> Result<(), S
     while looked_at < LOOKED_AT {
         let Some((row_key, value)) = store.first(&from, &lanes.end())? else { return Ok(()) };
         looked_at += 1;
-        let lane: Lane = row::decode(&row_key, value)?;
+        let lane = crate::subs::lanes::read(store, id, &row_key, value)?;
         found.extend(lane_obstacle(store, id, key::last_u64(&row_key)?, &lane)?);
         from = key::Key::read(&row_key)?.next();
     }

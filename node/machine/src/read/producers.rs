@@ -59,5 +59,5 @@ pub fn producers(
 
 /// The result of a session's transaction, while the session keeps it. Fails like the store.
 pub fn receipt(store: &impl Read, producer: u64, seq: u64) -> Result<Option<Transacted>, StoreError> {
-    row::get(store, &key::receipt(producer, seq))
+    crate::receipts::stored(store, producer, seq)
 }

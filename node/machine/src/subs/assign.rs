@@ -28,6 +28,7 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::count_until;
 use crate::tables::{EventKind, Key, LaneId, SubId, Table, key};
 use crate::tx::Tx;
+use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
 /// Among so many consumers one is looked for that holds nothing, to give it a message that goes out alone.
@@ -418,7 +419,9 @@ fn lease<S: Store>(
 ) -> Result<Run, StoreError> {
     room.none_yet = false;
     let run = lease_run(tx, id, consumer, part)?;
-    if tx.sub(id)?.is_keyed() {
+    let sub = tx.sub(id)?;
+    let (is_keyed, has_several) = (sub.is_keyed(), sub.settings.per_key_inflight > 1);
+    if is_keyed && (has_several || tx.version < BATCHED) {
         for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
             if lane != 0 {
                 lanes::leased(tx, LaneId { sub: id, lane }, position, consumer)?;

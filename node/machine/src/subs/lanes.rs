@@ -5,6 +5,9 @@
 //! All others are queued in waiting, retrying or blocked runs. While a key is leased or parked, none of its
 //! messages is offered. Waiting messages therefore cost only their own rows on disk.
 //!
+//! Since version 3, leasing the offered message leaves its lane unchanged if a key has one lease at a time:
+//! the lane offers nothing else either way. The lane lists the lease only when the difference matters.
+//!
 //! Code that changes a lane must finish by calling [`advance`], which offers the next eligible message.
 
 use quorate_simpoint::{Bug, planted};
@@ -42,11 +45,19 @@ pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result
     Ok(chunk::at(rows, queue, position)?.map_or(0, |chunk| chunk.lane(position)))
 }
 
+/// Offers a message if its key has no other. Its ready run is the caller's to place.
+pub(crate) fn begin<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<bool, StoreError> {
+    let lane = tx.lane(id)?;
+    let is_alone = lane.is_void();
+    if is_alone {
+        lane.offered = position;
+    }
+    Ok(is_alone)
+}
+
 /// A message becomes ready: on offer if it is alone, otherwise behind the others.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
-    let lane = tx.lane(id)?;
-    if lane.is_void() {
-        lane.offered = run.first;
+    if begin(tx, id, run.first)? {
         return runs::place(tx, id.sub, Run { state: State::Ready, ..run });
     }
     queue(tx, id, Run { state: State::Waiting, ..run })?;
@@ -122,7 +133,11 @@ pub(crate) fn leased<S: Store>(
 
 /// A message is not leased any more. What becomes of it, and of its lane, is the caller's.
 pub(crate) fn unleased<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<(), StoreError> {
-    tx.lane(id)?.leased.retain(|held| *held != position);
+    let lane = tx.lane(id)?;
+    lane.leased.retain(|held| *held != position);
+    if lane.offered == position {
+        lane.offered = 0;
+    }
     Ok(())
 }
 
@@ -138,8 +153,10 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
     if offered != 0 && (closed || low.is_some_and(|low| low < offered)) {
         withdraw(tx, id, offered)?;
     }
+    let lane = tx.lane(id)?;
     if !closed
-        && tx.lane(id)?.offered == 0
+        && lane.offered == 0
+        && lane.leased.is_empty()
         && let Some(low) = low
         && let Some(run) = waiting(&tx.rows, id.sub, low)?
     {
@@ -153,9 +170,34 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
 
 fn withdraw<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, offered: u64) -> Result<(), StoreError> {
     let run = runs::at(&tx.rows, id.sub, offered)?.ok_or_else(|| lost(id, offered))?;
+    if list_lease(tx.lane(id)?, run.state) {
+        return Ok(());
+    }
     let part = runs::take(tx, id.sub, &run, offered, offered + 1)?;
     tx.lane(id)?.offered = 0;
     queue(tx, id, Run { state: State::Waiting, ..part })
+}
+
+/// Lists the offered message as leased if that is its `state`. Returns whether it is.
+pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
+    let State::Leased { consumer, .. } = state else { return false };
+    lane.holder = consumer;
+    lane.leased.push(std::mem::take(&mut lane.offered));
+    true
+}
+
+/// Decodes a lane for a reader, with all of its leases listed.
+pub(crate) fn read(
+    rows: &impl Read,
+    sub: SubId,
+    key: &[u8],
+    value: bytes::Bytes,
+) -> Result<row::Lane, StoreError> {
+    let mut lane: row::Lane = row::decode(key, value)?;
+    if let Some(run) = runs::at(rows, sub, lane.offered)? {
+        list_lease(&mut lane, run.state);
+    }
+    Ok(lane)
 }
 
 fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {

@@ -20,7 +20,11 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Sub};
 use crate::tables::{LaneId, QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::BATCHED;
 use crate::work::Kind;
+
+/// What a new lane counts for besides its lookup. It is written only at the end of the entry.
+const LANE_ROWS: u64 = 3;
 
 /// What becomes of a message.
 enum Fate {
@@ -175,14 +179,24 @@ pub(crate) fn make_ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: Run) -> R
     if !tx.sub(id)?.is_keyed() {
         return runs::place(tx, id, run);
     }
+    let place = |tx: &mut Tx<'_, S>, from, to| {
+        if from < to { runs::place(tx, id, run.part(from, to)) } else { Ok(()) }
+    };
+    // Consecutive messages that are alone in their keys are placed as one run.
+    let mut from = run.first;
     for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
-        let single = run.part(position, position + 1);
+        if tx.version >= BATCHED && (lane == 0 || lanes::begin(tx, LaneId { sub: id, lane }, position)?) {
+            tx.rows.work(LANE_ROWS);
+            continue;
+        }
+        place(tx, from, position)?;
+        from = position + 1;
         match lane {
-            0 => runs::place(tx, id, single)?,
-            lane => lanes::join(tx, LaneId { sub: id, lane }, single)?,
+            0 => place(tx, position, from)?,
+            lane => lanes::join(tx, LaneId { sub: id, lane }, run.part(position, from))?,
         }
     }
-    Ok(())
+    place(tx, from, run.end())
 }
 
 /// Subscriptions that are behind go on looking, as far as there is room; at least one does. They take turns,

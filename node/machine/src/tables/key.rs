@@ -2,6 +2,7 @@
 
 mod catalogue;
 mod deadline;
+mod receipt;
 
 use std::ops::Deref;
 
@@ -12,6 +13,7 @@ use crate::store::StoreError;
 
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
+pub(crate) use receipt::*;
 
 // The longest keys are names under (namespace, queue).
 const _: () = assert!(1 + 4 + 8 + NAME_BYTES_MAX <= KEY_BYTES_MAX);
@@ -410,14 +412,6 @@ pub(crate) fn route(namespace: u32, token: u64, queue: u64) -> Key {
 
 pub(crate) fn routes_of_token(namespace: u32, token: u64) -> Key {
     Key::table(Table::Route).u32(namespace).u64(token)
-}
-
-pub(crate) fn receipt(producer: u64, seq: u64) -> Key {
-    Key::table(Table::Receipt).u64(producer).u64(seq)
-}
-
-pub(crate) fn receipts(producer: u64) -> Key {
-    Key::table(Table::Receipt).u64(producer)
 }
 
 pub(crate) fn garbage_queue(id: QueueId) -> Key {

@@ -12,6 +12,7 @@ mod forward;
 pub(crate) mod hash;
 pub mod key;
 mod namespace;
+mod receipt;
 pub(crate) mod row;
 pub(crate) mod time;
 mod trace;
@@ -124,7 +125,8 @@ pub enum Table {
     /// The KV of namespaces. Key: namespace, key. Value: `row::Value`.
     Kv = 32,
     /// Receipts of transactions that may still be asked for. Key: producer, number. Value:
-    /// `reply::Transacted`.
+    /// `reply::Transacted`. Since version 3 also pages of short receipts. Key: producer, 2^64 - 1, number of
+    /// the page (u64). Value: `row::ReceiptPage`.
     Receipt = 33,
     /// Key: namespace, queue. Value: `row::Routes`. Absent if the queue has none.
     Routes = 34,

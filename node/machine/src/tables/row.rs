@@ -11,6 +11,7 @@ use crate::tables::Key;
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Forwarding, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
+pub(crate) use super::receipt::{Receipt, ReceiptPage};
 pub(crate) use super::trace::{Event, Traced};
 pub(crate) use super::user::{Access, Caller, Owner, User};
 
@@ -352,7 +353,7 @@ pub(crate) struct Lane {
     /// Positions of those messages, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
-    /// Position of the message on offer; 0: none.
+    /// Position of the message on offer, or [leased since](crate::subs::lanes); 0: none.
     #[prost(uint64, tag = "3")]
     pub offered: u64,
     /// Rows in [`super::Table::Queued`].
@@ -436,6 +437,9 @@ pub(crate) struct Producer {
     /// It has the receipts of its transactions up to here.
     #[prost(uint64, tag = "10")]
     pub transactions_acked: u64,
+    /// Some of its receipts may be in pages. Since version 3.
+    #[prost(bool, tag = "11")]
+    pub paged: bool,
 }
 
 /// See [`super::Table::ProducerRun`].
@@ -461,12 +465,11 @@ pub(crate) fn get<T: Message + Default>(rows: &impl Read, key: &Key) -> Result<O
 
 /// Reads a row that holds an id.
 pub(crate) fn get_u64(rows: &impl Read, key: &Key) -> Result<Option<u64>, StoreError> {
-    let decode = |value: Bytes| {
-        let bytes: [u8; 8] =
-            value[..].try_into().map_err(|_| StoreError("an id record is not 8 bytes".into()))?;
-        Ok(u64::from_be_bytes(bytes))
-    };
-    rows.get(key)?.map(decode).transpose()
+    rows.get(key)?.as_deref().map(to_u64).transpose()
+}
+
+pub(crate) fn to_u64(value: &[u8]) -> Result<u64, StoreError> {
+    value.try_into().map(u64::from_be_bytes).map_err(|_| StoreError("an id record is not 8 bytes".into()))
 }
 
 /// Reads a row that holds a subscription's id.

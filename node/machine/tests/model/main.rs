@@ -27,11 +27,11 @@ use ops::Input;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
-use quorate_machine::command::{Batch, Command, Op};
+use quorate_machine::command::{Batch, Measured, Op};
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::reply::Outcome;
 use quorate_machine::work::{Kind, Step};
-use quorate_machine::{MemoryStore, apply_within, check, digest, read};
+use quorate_machine::{FORMAT_VERSION, MemoryStore, apply_within, check, digest, read};
 use quorate_model::naive::Naive;
 use quorate_model::{compare, view};
 
@@ -99,7 +99,8 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
 }
 
 fn encoded(clock_ms: u64, verbs: &[Op]) -> Bytes {
-    Batch::new(clock_ms, verbs.iter().cloned().map(Command::from).collect()).encode()
+    let commands = verbs.iter().cloned().map(|op| Measured::of(op).expect("it is short"));
+    Batch::pack(FORMAT_VERSION, clock_ms, commands.collect())
 }
 
 /// Whether a step is of what comes after the commands of an entry, or the first of that.
@@ -142,9 +143,9 @@ impl Machine {
     }
 
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
-    /// room. A tick is told of in any case.
+    /// room. A tick is told of in any case, and so is a publish, which may share a chunk.
     fn is_asked(&self, op: &Op) -> bool {
-        matches!(op, Op::Tick(_)) || self.rows_max < ENTRY_ROWS
+        matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.rows_max < ENTRY_ROWS
     }
 
     /// What the last command of an entry that has come so far gets done of what is due, and the state after

@@ -78,6 +78,7 @@ fn what_a_version_has_is_written_down() {
             "src/tables/namespace.rs",
             "src/tables/failures.rs",
             "src/tables/forward.rs",
+            "src/tables/receipt.rs",
             "src/reply.rs",
             "src/message.rs",
         ]

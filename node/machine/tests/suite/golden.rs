@@ -120,6 +120,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     let after = Op::Publish(publish("strict", (0, 0), 0, &["after the loss"]));
     entries.push(batch(1_015, vec![begun.into(), after.into()]));
     entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
+    entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries
 }
 

@@ -4,6 +4,8 @@
 mod common;
 
 mod acts;
+mod batched;
+mod batched_rows;
 mod bounded;
 mod bounded_ops;
 mod bounded_wide;

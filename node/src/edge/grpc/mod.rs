@@ -1,6 +1,7 @@
 //! The public gRPC API. Decodes requests, calls the [service layer](crate::service) and encodes responses.
 
 mod cluster;
+mod commit;
 mod consumer;
 mod convert;
 mod credentials;

@@ -1,5 +1,6 @@
 //! gRPC handlers for the `Transactions` service: open a session and commit transactions.
 
+use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_machine::command::{
     Cancel, Condition, LeaseRange, Put, Require, RequireLengthBelow, RequireTail, RequireVersion, TakeParked,
@@ -8,12 +9,13 @@ use quorate_machine::reply::{Placed, Transacted};
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition as Wanted;
 use quorate_proto::v1::transactions_server::Transactions;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::credentials::credentials;
 use super::producer::open_in;
 use super::status::Failure;
-use super::{Api, convert};
+use super::{Api, commit, convert};
+use crate::service::Context;
 use crate::service::transactions::{Counts, Transaction};
 
 #[tonic::async_trait]
@@ -33,8 +35,27 @@ impl Transactions for Api {
         let who = credentials(&request);
         let request = request.into_inner();
         let context = self.admit(&who, request.namespace.clone()).await?;
-        let done = self.0.transact(&context, transaction_in(request)?).await.map_err(Failure::from)?;
-        Ok(Response::new(transacted_out(done)))
+        Ok(Response::new(self.transact_as(&context, request).await?))
+    }
+
+    type CommitStream = BoxStream<'static, Result<v1::CommitResponse, Status>>;
+
+    async fn commit(
+        &self,
+        request: Request<Streaming<v1::CommitRequest>>,
+    ) -> Result<Response<Self::CommitStream>, Status> {
+        let who = credentials(&request);
+        Ok(Response::new(Box::pin(commit::responses(self.clone(), who, request.into_inner()))))
+    }
+}
+
+impl Api {
+    pub(super) async fn transact_as(
+        &self,
+        context: &Context,
+        request: v1::TransactRequest,
+    ) -> Result<v1::TransactResponse, Failure> {
+        Ok(transacted_out(self.0.transact(context, transaction_in(request)?).await?))
     }
 }
 

@@ -23,9 +23,18 @@ pub(super) struct Handling(Heads);
 
 impl Heads {
     /// A request's head has arrived.
-    pub(super) fn complete(&self) -> Handling {
+    pub(super) fn complete(&self, version: http::Version) -> Option<Handling> {
+        if version == http::Version::HTTP_2 {
+            self.stop();
+            return None;
+        }
         self.0.fetch_add(1, Ordering::Relaxed);
-        Handling(self.clone())
+        Some(Handling(self.clone()))
+    }
+
+    /// Ends the timeout for good. HTTP/2 sends frames between requests, and has its own keep-alive.
+    pub(super) fn stop(&self) {
+        self.0.store(1, Ordering::Relaxed);
     }
 
     pub(super) fn watch<T>(self, io: T) -> Watched<T> {
@@ -102,7 +111,7 @@ mod tests {
         let mut read = async || tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8()).await.ok();
         client.write_all(b"G").await.unwrap();
         read().await.unwrap().unwrap();
-        let handling = heads.complete();
+        let handling = heads.complete(http::Version::HTTP_11);
         assert!(read().await.is_none(), "a long poll may take its time");
         drop(handling);
         assert!(read().await.is_none(), "an idle connection stays open");

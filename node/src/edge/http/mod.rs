@@ -10,9 +10,9 @@ use std::pin::pin;
 use axum::Router;
 use futures::{Stream, StreamExt as _};
 use hyper::body::Incoming;
-use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
 use quorate_raft::transport::Listener;
 use quorate_terms::limits::FRAME_BYTES_MAX;
 use tokio::task::JoinHandle;
@@ -28,8 +28,10 @@ use head::Heads;
 /// A request's line and headers, which can carry a message's key and headers.
 const HEAD_BYTES_MAX: u32 = 128 * 1024;
 const HEADERS_MAX: usize = 128;
-/// On a forwarded connection.
+/// Of HTTP/2.
 const WINDOW_BYTES: u32 = 1024 * 1024;
+/// Concurrent requests of a client that speaks HTTP/2.
+const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// The connections of the HTTP port. While its own slots are full, up to half of the `clients`' are used too:
@@ -65,36 +67,34 @@ pub fn serve(
     })
 }
 
-/// Clients speak HTTP/1.1, and followers forward over HTTP/2. A connection's errors are its client's concern.
+/// Serves HTTP/1.1 and HTTP/2, over which followers forward. A connection's errors are its client's concern.
 async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) -> Result<(), String> {
     let (connection, heads) = (io.connect_info(), Heads::default());
     let (is_forwarded, timed) = (connection.is_forwarded, heads.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
-        let (handling, response) = (heads.complete(), router.clone().oneshot(request));
+        let handling = heads.complete(request.version());
+        let response = router.clone().oneshot(request);
         async move {
             let _handling = handling;
             Ok::<_, Infallible>(response.await.unwrap_or_else(|never| match never {}))
         }
     });
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().max_buf_size(HEAD_BYTES_MAX as usize).max_headers(HEADERS_MAX).header_read_timeout(None);
+    let mut http2 = builder.http2();
+    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).auto_date_header(!is_forwarded);
+    http2.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    http2.max_frame_size(FRAME_BYTES_MAX).max_header_list_size(2 * HEAD_BYTES_MAX);
     if is_forwarded {
-        let mut builder = http2::Builder::new(TokioExecutor::new());
-        builder.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).auto_date_header(false);
-        builder.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-        builder.max_frame_size(FRAME_BYTES_MAX).max_header_list_size(2 * HEAD_BYTES_MAX);
-        let mut served = pin!(builder.serve_connection(TokioIo::new(io), service));
-        if stop.run_until_cancelled(&mut served).await.is_none() {
-            served.as_mut().graceful_shutdown();
-            let _ = served.await;
-        }
+        timed.stop();
     } else {
-        let mut builder = http1::Builder::new();
-        builder.max_buf_size(HEAD_BYTES_MAX as usize).max_headers(HEADERS_MAX).header_read_timeout(None);
-        let mut served = pin!(builder.serve_connection(TokioIo::new(timed.watch(io)), service));
-        if stop.run_until_cancelled(&mut served).await.is_none() {
-            served.as_mut().graceful_shutdown();
-            let _ = served.await;
-        }
+        http2.max_concurrent_streams(STREAMS_MAX);
+    }
+    let mut served = pin!(builder.serve_connection(TokioIo::new(timed.watch(io)), service));
+    if stop.run_until_cancelled(&mut served).await.is_none() {
+        served.as_mut().graceful_shutdown();
+        let _ = served.await;
     }
     Ok(())
 }

@@ -191,7 +191,7 @@ mod tests {
         let mut counts = Vec::new();
         for _ in 0..5 {
             let (commands, askers) = gathering.next_batch().await.expect("more");
-            let entry = Batch::pack(FORMAT_VERSION, u64::MAX, &commands);
+            let entry = Batch::pack(FORMAT_VERSION, u64::MAX, commands.clone());
             assert!(
                 entry.len() <= ENTRY_BYTES || commands.len() == 1,
                 "{} of {}",

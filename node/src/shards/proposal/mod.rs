@@ -130,8 +130,7 @@ impl Packer {
             // Last, since nobody waits for its reply. It fits in what an entry reserves for its head.
             commands.extend(first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()));
             let version = first.unwrap_or_else(|| self.replica.written_version());
-            let (entry, count) = (Batch::pack(version, self.time.now_ms(), &commands), commands.len());
-            drop(commands);
+            let (count, entry) = (commands.len(), Batch::pack(version, self.time.now_ms(), commands));
             touched(0, entry.len());
             let spent = spend();
             if !spent.is_zero() {

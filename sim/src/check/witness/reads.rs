@@ -7,9 +7,10 @@ use quorate_client::{
     DeliveryOrder, Forward, MessageState, OnExhausted, OnFull, PeekedMessage, QueueInfo, QueueStat, Snapshot,
     SubscriptionSettings,
 };
-use quorate_machine::command::{self, Batch, Settings};
+use quorate_machine::command::{self, Settings};
 use quorate_machine::message::Message;
 use quorate_machine::read::{Counts, Peeked, Stat, State};
+use quorate_machine::versions;
 use quorate_model::naive::{Kept, Naive, Queue, Sub};
 use quorate_model::view;
 
@@ -17,6 +18,7 @@ use crate::check::facts::{Facts, Listing};
 use crate::check::log::CommittedLog;
 use crate::check::report::Report;
 use crate::history::{Answer, Call, OpId};
+use crate::world::NEXT;
 
 const CHECK: &str = "read";
 /// What an age may count beyond the last stamp, by docs/semantics.md.
@@ -54,7 +56,7 @@ pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_
     for asked in asked {
         while next <= asked.index {
             let bytes = log.get(next).and_then(|entry| entry.bytes.clone());
-            if let Some(Ok(batch)) = bytes.map(Batch::decode) {
+            if let Some(Ok(batch)) = bytes.map(|bytes| versions::read(NEXT, &bytes)) {
                 naive.follow(&batch, facts.steps(next));
             }
             next += 1;

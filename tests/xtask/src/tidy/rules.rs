@@ -200,8 +200,8 @@ fn only_the_translators_see_both_sides_of_the_wire() {
         "messages are converted in node/src/edge/grpc/convert.rs, node/http/src/json/ and client/src/message.rs only",
     );
     assert_none(
-        &uses(&["ErrorDetails::"], &["node/src/edge/grpc/status.rs"]),
-        "errors become gRPC statuses in node/src/edge/grpc/status.rs only",
+        &uses(&["ErrorDetails::"], &["node/src/edge/grpc/status.rs", "client/src/status.rs"]),
+        "errors become gRPC statuses in the status.rs of the edge and of the client only",
     );
     assert_none(
         &uses(

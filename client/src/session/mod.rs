@@ -4,21 +4,23 @@
 //! which fences requests still in flight. The retry then either returns the result of the first attempt or is
 //! the only one applied.
 
+mod stream;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_proto::v1;
-use quorate_proto::v1::transactions_client::TransactionsClient;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::limits::TRANSACTIONS_UNACKED_MAX;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tonic::Status;
 
 use crate::calls::Caller;
-use crate::connect::{Channel, MESSAGE_BYTES_MAX};
+use crate::connect::Channel;
 use crate::error::{Error, Reason};
 use crate::random::Random;
+use crate::router::Link;
 use crate::status::{Verdict, judge};
 
 /// How long the cluster remembers the session without use, in milliseconds: longer than anybody goes on
@@ -36,6 +38,7 @@ pub(crate) struct Session {
     open: AsyncMutex<Option<Open>>,
     numbers: Mutex<Numbers>,
     freed: Notify,
+    commits: stream::Commits,
 }
 
 #[derive(Clone)]
@@ -44,6 +47,12 @@ struct Open {
     epoch: u64,
     name: String,
     holder: Bytes,
+}
+
+impl Open {
+    fn ids(&self) -> (u64, u64) {
+        (self.producer, self.epoch)
+    }
 }
 
 #[derive(Default)]
@@ -93,8 +102,8 @@ impl Session {
             }
         };
         let attempts = Mutex::new(Attempts::default());
-        let attempt = |channel| self.attempt(channel, calls, &request, number.seq, &attempts);
-        match calls.router.call(deadline, attempt).await {
+        let attempt = |channel, link| self.attempt((channel, link), calls, &request, number.seq, &attempts);
+        match calls.router.call_linked(deadline, attempt).await {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().refused => Err(failed.error),
             Err(_) if attempts.lock().forgotten => {
@@ -125,31 +134,27 @@ impl Session {
 
     async fn attempt(
         &self,
-        channel: Channel,
+        (channel, link): (Channel, Link),
         calls: &Caller,
         request: &v1::TransactRequest,
         seq: u64,
         attempts: &Mutex<Attempts>,
     ) -> Result<v1::TransactResponse, Status> {
-        let mut grpc = TransactionsClient::new(channel)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let before = attempts.lock().unanswered;
         let anew = planted(Bug::ClientTransactsAnew) && before.is_some();
         let seq = if anew { self.number().await.seq } else { seq };
         let mut unusable = before;
         for _ in 0..OPENINGS_MAX {
-            let Open { producer, epoch, .. } =
-                self.opened(&mut grpc, calls, unusable, before.is_some()).await?;
+            let (producer, epoch) = self.opened(&channel, calls, unusable, before.is_some()).await?;
             if before.is_some_and(|(before, _)| before != producer) {
                 attempts.lock().forgotten = true;
                 return Err(Status::failed_precondition("the producer session was replaced"));
             }
             let acked_seq = self.numbers.lock().under_way.first().map_or(seq, |first| *first) - 1;
-            let request = v1::TransactRequest { producer, epoch, seq, acked_seq, ..request.clone() };
+            let request = || v1::TransactRequest { producer, epoch, seq, acked_seq, ..request.clone() };
             attempts.lock().unanswered = Some((producer, epoch));
-            let status = match grpc.transact(request).await {
-                Ok(response) => return Ok(response.into_inner()),
+            let status = match self.commits.send((&channel, &link), request).await {
+                Ok(response) => return Ok(response),
                 Err(status) => status,
             };
             match judge(&status) {
@@ -182,18 +187,18 @@ impl Session {
     /// same.
     async fn opened(
         &self,
-        grpc: &mut TransactionsClient<Channel>,
+        channel: &Channel,
         calls: &Caller,
         unusable: Option<(u64, u64)>,
         keep: bool,
-    ) -> Result<Open, Status> {
+    ) -> Result<(u64, u64), Status> {
         let mut open = self.open.lock().await;
-        if let Some(known) = open.as_ref().filter(|known| unusable != Some((known.producer, known.epoch))) {
-            return Ok(known.clone());
+        if let Some(known) = open.as_ref().filter(|known| unusable != Some(known.ids())) {
+            return Ok(known.ids());
         }
         if let Some(known) = open.clone() {
-            match reopen(grpc, calls, &known).await {
-                Ok(now) => return Ok(open.insert(now).clone()),
+            match reopen(channel, calls, &known).await {
+                Ok(now) => return Ok(open.insert(now).ids()),
                 Err(status) if !is_ended(&status) => return Err(status),
                 Err(status) => {
                     *open = None;
@@ -206,16 +211,12 @@ impl Session {
         let random = calls.router.random();
         let name = format!("transactions-{}", drawn(random).map(|byte| format!("{byte:02x}")).concat());
         let holder = Bytes::copy_from_slice(&drawn(random));
-        let now = reopen(grpc, calls, &Open { producer: 0, epoch: 0, name, holder }).await?;
-        Ok(open.insert(now).clone())
+        let now = reopen(channel, calls, &Open { producer: 0, epoch: 0, name, holder }).await?;
+        Ok(open.insert(now).ids())
     }
 }
 
-async fn reopen(
-    grpc: &mut TransactionsClient<Channel>,
-    calls: &Caller,
-    known: &Open,
-) -> Result<Open, Status> {
+async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open, Status> {
     let request = v1::OpenProducer {
         namespace: calls.namespace(),
         session: known.name.clone(),
@@ -223,7 +224,7 @@ async fn reopen(
         holder: known.holder.clone(),
         resume: known.producer,
     };
-    let opened = grpc.open(request).await?.into_inner();
+    let opened = Box::pin(stream::client(channel).open(request)).await?.into_inner();
     Ok(Open { producer: opened.producer, epoch: opened.epoch, ..known.clone() })
 }
 

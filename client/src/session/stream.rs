@@ -1,0 +1,201 @@
+//! Sends a session's transactions on a stream. Those that gather while it is busy share a request.
+//!
+//! It behaves like a unary call for each of them: retries and redirects are the session's and the router's.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_proto::v1;
+use quorate_proto::v1::commit_result::Result as Outcome;
+use quorate_proto::v1::transactions_client::TransactionsClient;
+use quorate_simpoint::buggify;
+use quorate_terms::limits::{COMMIT_REQUESTS_MAX, COMMIT_TRANSACTIONS_MAX};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use crate::connect::{Channel, MESSAGE_BYTES_MAX};
+use crate::error::Reason;
+use crate::inbox::close_and_take;
+use crate::router::Link;
+use crate::status::{Verdict, judge, status_of};
+
+/// A larger transaction is a call of its own, so that a full request stays within the server's limits.
+const BYTES_MAX: usize = 32 * 1024;
+/// The same for its parts and messages.
+const PARTS_MAX: usize = 16;
+/// A stream on which nothing happens for this long is closed; the server waits longer.
+const IDLE: Duration = Duration::from_secs(20);
+/// A server without commit streams is asked again after this long. It may have been upgraded.
+const ASK_AGAIN: Duration = Duration::from_secs(60);
+
+type Answer = oneshot::Sender<Result<v1::TransactResponse, Status>>;
+type Job = (v1::TransactRequest, Answer);
+
+/// The current way to the leader.
+#[derive(Default)]
+pub(super) struct Commits(Mutex<Option<(Link, Way)>>);
+
+enum Way {
+    Stream(mpsc::UnboundedSender<Job>),
+    Unary { until: Instant },
+}
+
+pub(super) fn client(channel: &Channel) -> TransactionsClient<Channel> {
+    TransactionsClient::new(channel.clone())
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+fn is_small(request: &v1::TransactRequest) -> bool {
+    let v1::TransactRequest { require, settle, publish, put, cancel, take_parked, .. } = request;
+    let published: usize = publish.iter().map(|publish| 1 + publish.messages.len()).sum();
+    let parts = require.len() + settle.len() + published + put.len() + cancel.len() + take_parked.len();
+    parts <= PARTS_MAX && request.encoded_len() <= BYTES_MAX
+}
+
+impl Commits {
+    /// Makes one attempt.
+    pub(super) async fn send(
+        &self,
+        (channel, link): (&Channel, &Link),
+        request: impl Fn() -> v1::TransactRequest,
+    ) -> Result<v1::TransactResponse, Status> {
+        if let Some(answer) = self.enqueue(channel, link, request()) {
+            let status = match answer.await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(status)) => status,
+                Err(_) => return Err(Status::unavailable("the commit stream was closed")),
+            };
+            let next = match judge(&status) {
+                _ if status.code() == Code::Unimplemented => {
+                    Some(Way::Unary { until: Instant::now() + ASK_AGAIN })
+                }
+                // The stream has the credentials of its start. A new call has the current ones.
+                Verdict::Certain(error) if error.reason() == Some(&Reason::Unauthenticated) => None,
+                // A node decides at the start of a stream whether it forwards it.
+                Verdict::Elsewhere { .. } | Verdict::Again { busy: false, .. } => {
+                    self.replace(link, None);
+                    return Err(status);
+                }
+                Verdict::Certain(_) | Verdict::Again { .. } => return Err(status),
+            };
+            self.replace(link, next);
+        }
+        // Boxed, since the future of a call is large and rarely needed.
+        Ok(Box::pin(client(channel).transact(request())).await?.into_inner())
+    }
+
+    /// A stream that is replaced ends once it has its answers.
+    fn replace(&self, link: &Link, next: Option<Way>) {
+        let mut current = self.0.lock();
+        if current.as_ref().is_some_and(|(to, _)| to == link) {
+            *current = next.map(|way| (link.clone(), way));
+        }
+    }
+
+    /// `None` if the transaction has to be a call of its own.
+    fn enqueue(
+        &self,
+        channel: &Channel,
+        link: &Link,
+        request: v1::TransactRequest,
+    ) -> Option<oneshot::Receiver<Result<v1::TransactResponse, Status>>> {
+        if !is_small(&request) || buggify("client/stream/unary") {
+            return None;
+        }
+        let (answer, answered) = oneshot::channel();
+        let (mut job, mut current) = ((request, answer), self.0.lock());
+        match current.as_ref().filter(|(to, _)| to == link) {
+            Some((_, Way::Unary { until })) if Instant::now() < *until => return None,
+            Some((_, Way::Stream(jobs))) => match jobs.send(job) {
+                Ok(()) => return Some(answered),
+                Err(closed) => job = closed.0,
+            },
+            _ => {}
+        }
+        #[allow(clippy::disallowed_methods, reason = "the session bounds the transactions in flight")]
+        let (jobs, waiting) = mpsc::unbounded_channel();
+        jobs.send(job).ok()?;
+        tokio::spawn(run(client(channel), waiting));
+        *current = Some((link.clone(), Way::Stream(jobs)));
+        Some(answered)
+    }
+}
+
+/// Runs one stream, and gives every job an answer.
+async fn run(grpc: TransactionsClient<Channel>, mut waiting: mpsc::UnboundedReceiver<Job>) {
+    let mut sent = VecDeque::new();
+    let Err(status) = exchange(grpc, &mut waiting, &mut sent).await else { return };
+    let mut unsent = Vec::new();
+    close_and_take(&mut waiting, &mut unsent).await;
+    for answer in sent.into_iter().flatten().chain(unsent.into_iter().map(|(_, answer)| answer)) {
+        let _ = answer.send(Err(status.clone())); // its caller may be gone
+    }
+}
+
+async fn exchange(
+    mut grpc: TransactionsClient<Channel>,
+    waiting: &mut mpsc::UnboundedReceiver<Job>,
+    sent: &mut VecDeque<Vec<Answer>>,
+) -> Result<(), Status> {
+    let (requests, outgoing) = mpsc::channel(COMMIT_REQUESTS_MAX);
+    let Some(first) = waiting.recv().await else { return Ok(()) };
+    sent.extend(gather(first, waiting, &requests).await);
+    let idle = || Status::deadline_exceeded("the commit stream is idle");
+    let opened = tokio::time::timeout(IDLE, grpc.commit(ReceiverStream::new(outgoing))).await;
+    let mut responses = opened.map_err(|_| idle())??.into_inner();
+    // Whatever ends an open stream says nothing about the transactions in flight.
+    let lost = |why: &str| Status::unavailable(format!("the commit stream ended: {why}"));
+    let mut is_open = true;
+    while is_open || !sent.is_empty() {
+        tokio::select! {
+            biased;
+            response = responses.message() => {
+                let response = response.map_err(|status| lost(status.message()))?;
+                let results = response.ok_or_else(|| lost("closed by the server"))?.results;
+                let answers = sent.pop_front_if(|answers| answers.len() == results.len());
+                for (answer, result) in answers.ok_or_else(|| lost("unexpected response"))?.into_iter().zip(results) {
+                    let _ = answer.send(outcome(result)); // its caller may be gone
+                }
+            }
+            job = waiting.recv(), if is_open && sent.len() < COMMIT_REQUESTS_MAX => match job {
+                Some(job) => sent.extend(gather(job, waiting, &requests).await),
+                None => is_open = false,
+            },
+            () = tokio::time::sleep(IDLE) => return Err(idle()),
+        }
+    }
+    Ok(())
+}
+
+/// Sends what is waiting as one request, but for the jobs whose callers have given up.
+async fn gather(
+    first: Job,
+    waiting: &mut mpsc::UnboundedReceiver<Job>,
+    requests: &mpsc::Sender<v1::CommitRequest>,
+) -> Option<Vec<Answer>> {
+    // Tasks that are ready to commit come first.
+    tokio::task::yield_now().await;
+    let jobs = std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok()));
+    let awaited = jobs.filter(|(_, answer)| !answer.is_closed());
+    let (transactions, answers): (Vec<_>, Vec<_>) = awaited.take(COMMIT_TRANSACTIONS_MAX).unzip();
+    if answers.is_empty() {
+        return None;
+    }
+    // The channel has room for every request in flight. If it is closed, the responses end too.
+    let _ = requests.try_send(v1::CommitRequest { transactions });
+    Some(answers)
+}
+
+/// What a unary call would have returned.
+fn outcome(result: v1::CommitResult) -> Result<v1::TransactResponse, Status> {
+    match result.result {
+        Some(Outcome::Committed(response)) => Ok(response),
+        Some(Outcome::Refused(refusal)) => Err(status_of(refusal)),
+        None => Err(Status::unknown("the response has no result")),
+    }
+}

@@ -1,0 +1,110 @@
+//! The optional last fields of an entry: the messages of its commands, grouped by queue.
+//!
+//! Publishes to one queue form one chunk. If their bytes are adjacent in the entry, the chunk's body is a
+//! slice of it and stays in the log; otherwise it is a copy. The layout never changes what an entry means.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+use super::{Batch, Op};
+use crate::limits::JOINED_BYTES_MAX;
+use crate::versions::Unreadable;
+
+/// Continues the fields of [`Batch`]. Since version 3.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Bodies {
+    /// For each publish of the entry, in order: 0 if its command has the messages, or else 1 more than their
+    /// offset in `bytes`. Empty if all are 0.
+    #[prost(uint32, repeated, tag = "4")]
+    places: Vec<u32>,
+    #[prost(bytes = "bytes", tag = "5")]
+    bytes: Bytes,
+}
+
+/// The messages that a command publishes to one queue.
+struct Part<'a> {
+    queue: (&'a str, &'a str),
+    lengths: &'a [u32],
+    messages: &'a mut Bytes,
+}
+
+fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
+    let mut parts = Vec::new();
+    for op in ops {
+        match op {
+            Op::Publish(one) => {
+                let queue = (&one.namespace[..], &one.queue[..]);
+                parts.push(Part { queue, lengths: &one.lengths, messages: &mut one.messages });
+            }
+            Op::Transact(one) => {
+                for to in &mut one.publish {
+                    let queue = (&one.namespace[..], &to.queue[..]);
+                    parts.push(Part { queue, lengths: &to.lengths, messages: &mut to.messages });
+                }
+            }
+            _ => {}
+        }
+    }
+    parts
+}
+
+impl Part<'_> {
+    fn len(&self) -> u64 {
+        self.lengths.iter().copied().map(u64::from).sum()
+    }
+
+    /// Messages that contradict their lengths stay in the command, which is refused for that.
+    fn may_join(&self) -> bool {
+        (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len()) && self.len() == self.messages.len() as u64
+    }
+}
+
+impl Bodies {
+    /// Takes the messages that can share a chunk out of their commands, which together are far below 4 GiB.
+    pub(super) fn take<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
+        let mut parts = parts(ops);
+        let mut places = vec![0; parts.len()];
+        let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (part, place) in parts.iter_mut().zip(&mut places).filter(|(part, _)| part.may_join()) {
+            queues.entry(part.queue).or_default().push((&mut *part.messages, place));
+        }
+        queues.retain(|_, parts| parts.len() > 1);
+        if queues.is_empty() {
+            return Self::default();
+        }
+        let length = queues.values().flatten().map(|(messages, _)| messages.len()).sum();
+        let mut bytes = BytesMut::with_capacity(length);
+        for (messages, place) in queues.into_values().flatten() {
+            *place = bytes.len() as u32 + 1;
+            bytes.extend_from_slice(&std::mem::take(messages));
+        }
+        Self { places, bytes: bytes.freeze() }
+    }
+
+    pub(crate) fn of(entry: &Bytes) -> Result<Self, Unreadable> {
+        Self::decode(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))
+    }
+
+    /// Gives the commands their messages back, as slices of the entry.
+    pub(crate) fn restore(self, mut batch: Batch) -> Result<Batch, Unreadable> {
+        if self == Self::default() {
+            return Ok(batch);
+        }
+        let misplaced = || Unreadable::Undecodable("its messages do not match its commands".into());
+        let parts = parts(batch.commands.iter_mut().filter_map(|command| command.op.as_mut()));
+        if parts.len() != self.places.len() {
+            return Err(misplaced());
+        }
+        for (part, place) in parts.into_iter().zip(self.places) {
+            let Some(from) = u64::from(place).checked_sub(1) else { continue };
+            let to = from + part.len();
+            if to > self.bytes.len() as u64 || !part.messages.is_empty() {
+                return Err(misplaced());
+            }
+            *part.messages = self.bytes.slice(from as usize..to as usize);
+        }
+        Ok(batch)
+    }
+}

@@ -1,0 +1,103 @@
+//! Deferred acknowledgements. Each is checked against its lease in its turn; adjacent ones are written as
+//! one range.
+
+use std::collections::BTreeMap;
+
+use quorate_simpoint::{Bug, planted};
+
+use crate::command::Outcome;
+use crate::ops::Range;
+use crate::store::{Store, StoreError};
+use crate::subs::complete::Why;
+use crate::subs::requeue::leave_leased;
+use crate::subs::runs::{self, Run, State};
+use crate::tables::SubId;
+use crate::tx::Tx;
+
+#[derive(Default)]
+pub(super) struct Acks {
+    /// The runs that were looked up, by their first positions, as they are stored.
+    runs: BTreeMap<(SubId, u64), Run>,
+    /// The end of each acknowledged range, by its first position. Each lies within one of `runs`.
+    acked: BTreeMap<(SubId, u64), u64>,
+}
+
+/// Leases of one run that a command acknowledges if all of its checks pass.
+pub(super) struct Ack {
+    sub: SubId,
+    first: u64,
+    end: u64,
+}
+
+/// Adds a range to the acknowledgements of a command, if one consumer holds all of it under the tokens that
+/// it names. Returns that consumer.
+pub(super) fn check<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    range: &Range,
+    acks: &mut Vec<Ack>,
+) -> Result<Option<u64>, StoreError> {
+    // A trace lists events in the order of their commands, each with its user.
+    if range.outcome != Outcome::Ack || tx.queue(sub.queue)?.settings.trace_bytes > 0 {
+        return Ok(None);
+    }
+    let before = tx.deferred.acks.acked.range(..(sub, range.end)).next_back();
+    if before.is_some_and(|((of, _), end)| *of == sub && *end > range.first)
+        || acks.iter().any(|ack| ack.sub == sub && ack.first < range.end && range.first < ack.end)
+    {
+        return Ok(None);
+    }
+    let (mut first, mut holder) = (range.first, None);
+    while first < range.end {
+        let Some(run) = run_at(tx, sub, first)? else { return Ok(None) };
+        let end = run.end().min(range.end);
+        let State::Leased { consumer, first_token, .. } = run.part(first, end).state else { return Ok(None) };
+        if first_token != range.token(first) || *holder.get_or_insert(consumer) != consumer {
+            return Ok(None);
+        }
+        acks.push(Ack { sub, first, end });
+        first = end;
+    }
+    Ok(holder)
+}
+
+fn run_at<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+    let known = &mut tx.deferred.acks.runs;
+    if let Some(((of, _), run)) = known.range(..=(sub, position)).next_back()
+        && *of == sub
+        && position < run.end()
+    {
+        return Ok(Some(*run));
+    }
+    let found = runs::at(&tx.rows, sub, position)?;
+    known.extend(found.map(|run| ((sub, run.first), run)));
+    Ok(found)
+}
+
+/// Notes the acknowledgements of a command that has passed its checks.
+pub(super) fn push<S: Store>(tx: &mut Tx<'_, S>, acks: Vec<Ack>) {
+    tx.deferred.acks.acked.extend(acks.into_iter().map(|ack| ((ack.sub, ack.first), ack.end)));
+}
+
+pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let Acks { runs, mut acked } = std::mem::take(&mut tx.deferred.acks);
+    if planted(Bug::DeferredRunLost) && acked.len() > 1 {
+        acked.pop_last();
+    }
+    let mut acked = acked.into_iter().peekable();
+    // Completing a message changes no other leased run, so those that were looked up stay valid.
+    for ((sub, _), mut run) in runs {
+        let limit = (sub, run.end());
+        while let Some(((_, from), mut to)) = acked.next_if(|(first, _)| *first < limit) {
+            while let Some((_, end)) = acked.next_if(|(first, _)| *first < limit && first.1 == to) {
+                to = end;
+            }
+            let part = runs::take(tx, sub, &run, from, to)?;
+            tx.sub(sub)?.counts.acknowledged += part.count;
+            leave_leased(tx, sub, &part, Why::Done)?;
+            tx.touch(sub);
+            run = run.part(to, run.end());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! Deferred publishes. Each gets its positions in its turn; those to one queue are written as one chunk.
+//!
+//! Only plain queues qualify, in which a publish has no effect but its own messages: they have no length
+//! limit, retention bound, filter or trace.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::limits::{JOINED_BYTES_MAX, JOINED_MESSAGES_MAX};
+use crate::message::KEYED;
+use crate::ops::append::{self, Messages};
+use crate::quotas;
+use crate::reply::PositionRun;
+use crate::store::{Store, StoreError};
+use crate::tables::{QueueId, SubId};
+use crate::tx::Tx;
+use crate::versions::BATCHED;
+use crate::work::{Kind, rows_per_message};
+
+/// Subscriptions of a plain queue.
+pub(super) const SUBS_MAX: usize = 16;
+/// Rows that writing a chunk touches, apart from its subscriptions.
+const CHUNK_ROWS: u64 = 4;
+
+#[derive(Default)]
+pub(super) struct Appends {
+    /// The queues that were looked at; `None` for one that is not plain.
+    queues: BTreeMap<QueueId, Option<Target>>,
+    /// Of all deferred messages.
+    bytes: u64,
+    /// The most rows that writing them touches.
+    rows: u64,
+}
+
+struct Target {
+    next_position: u64,
+    keyed_subs: u64,
+    chunks: Vec<Pending>,
+}
+
+struct Pending {
+    attributes: u32,
+    lengths: Vec<u32>,
+    parts: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Target {
+    fn rows(&self, messages: Messages<'_>) -> u64 {
+        let keyed = if messages.attributes & KEYED == 0 { 0 } else { messages.lengths.len() as u64 };
+        CHUNK_ROWS + keyed * self.keyed_subs * rows_per_message(true)
+    }
+}
+
+/// Whether these publishes of a command are certain to succeed, and the entry has room to write them.
+/// `more_bytes`: what the command stores besides.
+pub(in crate::ops) fn admits<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    publishes: &[(QueueId, Messages<'_>)],
+    more_bytes: u64,
+) -> Result<bool, StoreError> {
+    if tx.version < BATCHED {
+        return Ok(false);
+    }
+    let (mut rows, mut bytes) = (tx.deferred.appends.rows, tx.deferred.appends.bytes + more_bytes);
+    for (queue, messages) in publishes {
+        if messages.attributes & !KEYED != 0 || messages.lengths.is_empty() {
+            return Ok(false);
+        }
+        let Some(target) = target(tx, *queue)? else { return Ok(false) };
+        rows += target.rows(*messages);
+        bytes += messages.bytes.len() as u64;
+    }
+    // What deferred acknowledgements free is not counted, so this errs towards the usual way.
+    Ok(rows < tx.room(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
+}
+
+fn target<'t, S: Store>(tx: &'t mut Tx<'_, S>, id: QueueId) -> Result<Option<&'t mut Target>, StoreError> {
+    if !tx.deferred.appends.queues.contains_key(&id) {
+        let target = look_at(tx, id)?;
+        tx.deferred.appends.queues.insert(id, target);
+    }
+    Ok(tx.deferred.appends.queues.get_mut(&id).and_then(Option::as_mut))
+}
+
+fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target>, StoreError> {
+    let row = tx.queue(queue)?;
+    let (settings, subs) = (row.settings, row.subs.len());
+    let is_limited = settings.max_length != 0 || settings.max_bytes != 0 || settings.retain.has_bounds();
+    if is_limited || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs) {
+        return Ok(None);
+    }
+    let mut keyed_subs = 0;
+    for at in 0..subs {
+        let id = SubId { queue, sub: tx.queue(queue)?.subs[at] };
+        let sub = tx.sub(id)?;
+        if sub.filtered || sub.settings.max_lag != 0 {
+            return Ok(None);
+        }
+        keyed_subs += u64::from(sub.is_keyed());
+    }
+    Ok(Some(Target { next_position: tx.next_position(queue)?, keyed_subs, chunks: Vec::new() }))
+}
+
+/// Notes a publish that [`admits`] accepted. Returns its positions.
+pub(in crate::ops) fn push<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+) -> Result<Vec<PositionRun>, StoreError> {
+    let Messages { lengths, bytes, attributes, .. } = messages;
+    let target = target(tx, queue)?.ok_or_else(|| StoreError(format!("{queue:?} cannot defer a publish")))?;
+    let (first, rows) = (target.next_position, target.rows(messages));
+    target.next_position += lengths.len() as u64;
+    let end = target.next_position;
+    let has_room = |last: &&mut Pending| {
+        last.attributes == attributes
+            && last.lengths.len() + lengths.len() <= JOINED_MESSAGES_MAX
+            && last.bytes + bytes.len() <= JOINED_BYTES_MAX
+    };
+    if let Some(last) = target.chunks.last_mut().filter(has_room) {
+        last.lengths.extend_from_slice(lengths);
+        last.parts.push(bytes.clone());
+        last.bytes += bytes.len();
+        tx.did(Kind::Joined, SubId { queue, sub: 0 }, first, end);
+    } else {
+        let (lengths, parts) = (lengths.to_vec(), vec![bytes.clone()]);
+        target.chunks.push(Pending { attributes, lengths, parts, bytes: bytes.len() });
+    }
+    tx.deferred.appends.rows += rows;
+    tx.deferred.appends.bytes += bytes.len() as u64;
+    Ok(vec![PositionRun { first_position: first, count: lengths.len() as u32, duplicate: false }])
+}
+
+pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    for (queue, target) in std::mem::take(&mut tx.deferred.appends).queues {
+        for Pending { attributes, lengths, parts, .. } in target.into_iter().flat_map(|target| target.chunks)
+        {
+            let bytes = &concatenated(&tx.deferred.entry, &parts);
+            let messages = Messages { lengths: &lengths, bytes, attributes, producer: 0, forwarded: false };
+            tx.reserved(|tx| append::write(tx, queue, messages))?;
+        }
+    }
+    Ok(())
+}
+
+/// A slice of the entry if the parts are adjacent in it, or else a copy. The bytes are the same either way.
+fn concatenated(entry: &Bytes, parts: &[Bytes]) -> Bytes {
+    let offset = |part: &Bytes| part.as_ptr().addr().checked_sub(entry.as_ptr().addr());
+    let slice = parts.first().and_then(offset).and_then(|from| {
+        let adjacent = |end, part: &Bytes| (offset(part) == Some(end)).then(|| end + part.len());
+        let to = parts.iter().try_fold(from, adjacent)?;
+        (to <= entry.len()).then(|| entry.slice(from..to))
+    });
+    slice.unwrap_or_else(|| parts.concat().into())
+}

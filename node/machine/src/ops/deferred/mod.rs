@@ -1,0 +1,69 @@
+//! Applies the common commands of an entry as one batch. Since version 3.
+//!
+//! A plain transaction, acknowledgement or publish is checked and answered in its turn, but its leases and
+//! messages are only noted. [`write`] then carves each leased run once, and writes one chunk per queue.
+//!
+//! Two rules keep the result equal to that of applying the commands singly:
+//! - Every other command, and the end of the entry, calls [`write`] first, so no code sees deferred state.
+//! - A command is deferred only if it is certain to succeed, and noted only after its last check. In any
+//!   other case it goes the usual way, which finds the refusal. Nothing that is deferred needs undo.
+
+mod acks;
+mod appends;
+mod names;
+mod plain;
+
+use bytes::Bytes;
+
+use crate::command::Op;
+use crate::error::{Done, Stop};
+use crate::receipts;
+use crate::store::{Store, StoreError};
+use crate::tx::Tx;
+use crate::versions::BATCHED;
+
+pub(super) use appends::{admits, push};
+
+/// What was answered and is not written yet.
+#[derive(Default)]
+pub(crate) struct Deferred {
+    entry: Bytes,
+    acks: acks::Acks,
+    appends: appends::Appends,
+    names: names::Names,
+}
+
+impl Deferred {
+    pub(crate) fn of(entry: &Bytes) -> Self {
+        Self { entry: entry.clone(), ..Self::default() }
+    }
+}
+
+/// Applies a valid operation, deferring what can be.
+pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Done {
+    let deferred = match &op {
+        _ if tx.version < BATCHED => return op.apply(tx),
+        // It decides by itself, once it has checked its session.
+        Op::Publish(_) => return op.apply(tx),
+        Op::Transact(command) => plain::transact(tx, command),
+        Op::Settle(command) => plain::settle(tx, command),
+        _ => Ok(None),
+    };
+    match deferred {
+        Ok(Some(reply)) => Ok(reply),
+        Err(Stop::Store(error)) => Err(error.into()),
+        Ok(None) | Err(Stop::Refused(_)) => {
+            write(tx)?;
+            op.apply(tx)
+        }
+    }
+}
+
+/// Writes everything that was deferred, and forgets what was looked up for it.
+pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    tx.deferred.names = names::Names::default();
+    // Acknowledgements first: a message that finds its key free needs fewer rows.
+    acks::write(tx)?;
+    appends::write(tx)?;
+    receipts::write(tx)
+}

@@ -1,0 +1,47 @@
+//! Remembers the names that deferred commands resolved. Only other commands can change them.
+
+use crate::error::Stop;
+use crate::lookup;
+use crate::store::Store;
+use crate::tables::{QueueId, SubId};
+use crate::tx::Tx;
+
+/// Names of each kind, which are searched in turn.
+const REMEMBERED_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Names {
+    namespaces: Known<(), u32>,
+    queues: Known<u32, QueueId>,
+    subs: Known<QueueId, SubId>,
+}
+
+/// Parent, name and id.
+type Known<P, T> = Vec<(P, String, T)>;
+
+fn find<P: PartialEq, T: Copy>(
+    known: &mut Known<P, T>,
+    (parent, name): (P, &str),
+    look_up: impl FnOnce() -> Result<T, Stop>,
+) -> Result<T, Stop> {
+    if let Some((.., id)) = known.iter().find(|one| one.0 == parent && one.1 == name) {
+        return Ok(*id);
+    }
+    let id = look_up()?;
+    known.truncate(REMEMBERED_MAX - 1);
+    known.push((parent, name.into(), id));
+    Ok(id)
+}
+
+pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32, Stop> {
+    find(&mut tx.deferred.names.namespaces, ((), name), || lookup::namespace(&tx.rows, name))
+}
+
+pub(super) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
+    let parent = namespace(tx, space)?;
+    find(&mut tx.deferred.names.queues, (parent, name), || lookup::queue(&tx.rows, space, name))
+}
+
+pub(super) fn sub<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<SubId, Stop> {
+    find(&mut tx.deferred.names.subs, (queue, name), || lookup::sub(&tx.rows, queue, name))
+}

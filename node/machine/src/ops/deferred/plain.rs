@@ -1,0 +1,107 @@
+//! Defers the transactions and settles that are plain. Each function returns `None` or a refusal, and leaves
+//! no change, if the command has to go the usual way.
+
+use quorate_simpoint::{Bug, planted};
+
+use super::{acks, appends, names};
+use crate::command::{Condition, PublishTo, Require, Settle, SettleLease, Transact};
+use crate::error::Stop;
+use crate::limits::TRANSACTION_REACH_MAX;
+use crate::ops::append::Messages;
+use crate::ops::transact::{check_session, committed, receipt};
+use crate::ops::{Range, put, require};
+use crate::reply::{Placed, Reply, Settled, Transacted};
+use crate::store::Store;
+use crate::tx::Tx;
+
+/// Publishes, keys or requirements of a plain transaction. It stays far below the limits on its work.
+const PARTS_MAX: usize = 16;
+/// Messages that a plain transaction acknowledges.
+const ACKS_MAX: u64 = 256;
+
+const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);
+
+/// Whether it reads nothing that deferred commands change, but for the leases that it acknowledges.
+fn is_plain(command: &Transact) -> bool {
+    let Transact { require, settle, publish, put, cancel, take_parked, .. } = command;
+    let is_version = |one: &Require| matches!(one.condition, Some(Condition::Version(_)));
+    cancel.is_empty()
+        && take_parked.is_empty()
+        && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX
+        && require.iter().all(is_version)
+        && settle.iter().map(|lease| u64::from(lease.range.count)).sum::<u64>() <= ACKS_MAX
+        && publish.iter().all(|publish| !publish.queue.is_empty())
+}
+
+pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Result<Option<Reply>, Stop> {
+    if !is_plain(command) {
+        return Ok(None);
+    }
+    let namespace = names::namespace(tx, &command.namespace)?;
+    let acked_seq = check_session(tx, namespace, command)?;
+    if let Some(receipt) = receipt(tx, command)? {
+        return Ok(Some(Reply::Transacted(receipt)));
+    }
+    let mut publishes = Vec::with_capacity(command.publish.len());
+    for PublishTo { queue, lengths, messages: bytes, attributes } in &command.publish {
+        let (attributes, producer) = (*attributes, command.producer);
+        let messages = Messages { lengths, bytes, attributes, producer, forwarded: false };
+        publishes.push((names::queue(tx, &command.namespace, queue)?, messages));
+    }
+    let put_bytes = command.put.iter().map(|put| (put.key.len() + put.value.len()) as u64).sum();
+    if !appends::admits(tx, namespace, &publishes, put_bytes)? {
+        return Ok(None);
+    }
+    let Some((acks, versions)) = check_and_put(tx, namespace, command)? else {
+        if let Some((queue, messages)) = publishes.first().filter(|_| planted(Bug::RefusedStepPublishes)) {
+            appends::push(tx, *queue, *messages)?;
+        }
+        return Ok(None);
+    };
+    acks::push(tx, acks);
+    let mut published = Vec::with_capacity(publishes.len());
+    for ((nth, publish), (queue, messages)) in (0..).zip(&command.publish).zip(publishes) {
+        let positions = appends::push(tx, queue, messages)?;
+        published.push(Placed { queue: publish.queue.clone(), positions, nth });
+    }
+    committed(tx, command, acked_seq, Transacted { published, versions, duplicate: false }).map(Some)
+}
+
+/// The leases that a transaction acknowledges, and the versions of the keys that it has written.
+type Checked = (Vec<acks::Ack>, Vec<u64>);
+
+/// Checks requirements and leases, then writes the keys, which is the last step that can be refused.
+fn check_and_put<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+) -> Result<Option<Checked>, Stop> {
+    for (nth, condition) in (0..).zip(&command.require) {
+        require::require(tx, command, nth, condition)?;
+    }
+    let mut acks = Vec::with_capacity(command.settle.len());
+    for SettleLease { queue, subscription, range } in &command.settle {
+        let queue = names::queue(tx, &command.namespace, queue)?;
+        let sub = names::sub(tx, queue, subscription)?;
+        match acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)? {
+            Some(consumer) if tx.sub_of(consumer)?.is_some() => {}
+            _ => return Ok(None),
+        }
+    }
+    let versions = tx.whole(|tx| command.put.iter().map(|put| put::put(tx, namespace, put)).collect())?;
+    Ok(Some((acks, versions)))
+}
+
+pub(super) fn settle<S: Store>(tx: &mut Tx<'_, S>, command: &Settle) -> Result<Option<Reply>, Stop> {
+    let Some(sub) = tx.sub_of(command.consumer)? else { return Ok(None) };
+    let mut acks = Vec::with_capacity(command.ranges.len());
+    for range in &command.ranges {
+        if acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)? != Some(command.consumer)
+        {
+            return Ok(None);
+        }
+    }
+    acks::push(tx, acks);
+    tx.touch(sub);
+    Ok(Some(Reply::Settled(Settled::default())))
+}

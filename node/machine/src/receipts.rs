@@ -1,0 +1,167 @@
+//! The receipts of transactions, which make a retry harmless (guarantee P5).
+//!
+//! A receipt is found by its sequence number, in whichever entry a retry arrives. Since version 3, short
+//! receipts of consecutive numbers share a page, which an entry reads and writes once. Other receipts have a
+//! row each. A leader may propose an entry of an older version after a newer one, so every version reads
+//! both.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+
+use crate::reply::Transacted;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Receipt, ReceiptPage};
+use crate::tables::{Key, key};
+use crate::tx::Tx;
+use crate::versions::BATCHED;
+
+/// Sequence numbers per page. Part of the format.
+const PAGE_NUMBERS: u64 = 32;
+/// A longer receipt has a row of its own, which bounds the size of a page.
+const PAGED_BYTES_MAX: usize = 256;
+
+/// The receipts that an entry has read or added, by producer, until [`write`].
+#[derive(Default)]
+pub(crate) struct Receipts(BTreeMap<u64, Session>);
+
+#[derive(Default)]
+struct Session {
+    /// Whether some receipt has a row of its own; `None` until that is looked up.
+    has_singles: Option<bool>,
+    pages: BTreeMap<u64, Page>,
+    /// Set once a receipt was added: those up to this number can be deleted.
+    acked: Option<u64>,
+}
+
+struct Page {
+    stored: Option<Bytes>,
+    row: ReceiptPage,
+}
+
+/// A receipt as the last entry left it.
+pub(crate) fn stored(store: &impl Read, producer: u64, seq: u64) -> Result<Option<Transacted>, StoreError> {
+    match row::get(store, &key::receipt(producer, seq))? {
+        None => Page::read(store, producer, seq)?.find(seq),
+        found => Ok(found),
+    }
+}
+
+/// The receipt of a transaction, if it was committed.
+pub(crate) fn find<S: Store>(
+    tx: &mut Tx<'_, S>,
+    producer: u64,
+    seq: u64,
+) -> Result<Option<Transacted>, StoreError> {
+    if (tx.version < BATCHED || has_singles(tx, producer)?)
+        && let Some(found) = row::get(&tx.rows, &key::receipt(producer, seq))?
+    {
+        return Ok(Some(found));
+    }
+    let is_paged = tx.find_producer(producer)?.as_ref().is_some_and(|row| row.paged);
+    if !is_paged || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new)
+    {
+        return Ok(None);
+    }
+    page(tx, producer, seq)?.find(seq)
+}
+
+fn has_new(session: &Session) -> bool {
+    session.acked.is_some()
+}
+
+/// Adds the receipt of a committed transaction. The producer has those up to `acked`.
+pub(crate) fn keep<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (producer, seq): (u64, u64),
+    acked: u64,
+    done: &Transacted,
+) -> Result<(), StoreError> {
+    let done = Bytes::from(done.encode_to_vec());
+    let (now_ms, is_paged) = (tx.now_ms, tx.version >= BATCHED && done.len() <= PAGED_BYTES_MAX);
+    if let Some(row) = tx.find_producer(producer)? {
+        (row.used_at_ms, row.transactions_acked) = (now_ms, acked);
+        row.paged |= is_paged;
+    }
+    if is_paged {
+        page(tx, producer, seq)?.row.receipts.push(Receipt { seq, done });
+    } else {
+        tx.rows.put(&key::receipt(producer, seq), done)?;
+    }
+    if tx.version < BATCHED {
+        return delete_singles(tx, producer, acked);
+    }
+    let session = tx.receipts.0.entry(producer).or_default();
+    session.acked = Some(acked);
+    if !is_paged {
+        session.has_singles = Some(true);
+    }
+    Ok(())
+}
+
+/// Writes the pages that have changed, and deletes the receipts that producers have.
+pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    for (producer, session) in std::mem::take(&mut tx.receipts.0) {
+        let Some(acked) = session.acked else { continue };
+        for (number, Page { stored, mut row }) in session.pages {
+            row.receipts.retain(|receipt| receipt.seq > acked);
+            let key = key::receipt_page(producer, number);
+            match stored {
+                _ if !row.receipts.is_empty() => {
+                    tx.rows.replace(&key, stored.as_deref(), row.encode_to_vec().into())?;
+                }
+                Some(stored) => tx.rows.remove(&key, &stored)?,
+                None => {}
+            }
+        }
+        let needed = key::receipt_page(producer, acked.saturating_add(1) / PAGE_NUMBERS);
+        delete(tx, &key::receipt_page(producer, 0), &needed)?;
+        if session.has_singles != Some(false) {
+            delete_singles(tx, producer, acked)?;
+        }
+    }
+    Ok(())
+}
+
+fn delete_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64, acked: u64) -> Result<(), StoreError> {
+    delete(tx, &key::receipts(producer), &key::receipt(producer, acked).next())
+}
+
+fn delete<S: Store>(tx: &mut Tx<'_, S>, from: &Key, to: &Key) -> Result<(), StoreError> {
+    while let Some((key, value)) = tx.rows.first(from, to)? {
+        tx.rows.remove(&Key::read(&key)?, &value)?;
+    }
+    Ok(())
+}
+
+fn has_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64) -> Result<bool, StoreError> {
+    let known = &mut tx.receipts.0.entry(producer).or_default().has_singles;
+    if known.is_none() {
+        *known = Some(tx.rows.first(&key::receipts(producer), &key::receipt_page(producer, 0))?.is_some());
+    }
+    Ok(*known == Some(true))
+}
+
+fn page<'t, S: Store>(tx: &'t mut Tx<'_, S>, producer: u64, seq: u64) -> Result<&'t mut Page, StoreError> {
+    Ok(match tx.receipts.0.entry(producer).or_default().pages.entry(seq / PAGE_NUMBERS) {
+        Entry::Occupied(page) => page.into_mut(),
+        Entry::Vacant(page) => page.insert(Page::read(&tx.rows, producer, seq)?),
+    })
+}
+
+impl Page {
+    fn read(store: &impl Read, producer: u64, seq: u64) -> Result<Self, StoreError> {
+        let key = key::receipt_page(producer, seq / PAGE_NUMBERS);
+        let stored = store.get(&key)?;
+        let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?.unwrap_or_default();
+        Ok(Self { stored, row })
+    }
+
+    fn find(&self, seq: u64) -> Result<Option<Transacted>, StoreError> {
+        let found = self.row.receipts.iter().find(|receipt| receipt.seq == seq);
+        found.map(|receipt| row::decode(b"receipt", receipt.done.clone())).transpose()
+    }
+}

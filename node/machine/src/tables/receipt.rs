@@ -1,0 +1,21 @@
+//! The row that holds the receipts of several transactions.
+
+use bytes::Bytes;
+use prost::Message;
+
+/// See [`super::Table::Receipt`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ReceiptPage {
+    /// In the order in which they were committed.
+    #[prost(message, repeated, tag = "1")]
+    pub receipts: Vec<Receipt>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Receipt {
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    /// An encoded `reply::Transacted`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub done: Bytes,
+}

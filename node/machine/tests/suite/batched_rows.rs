@@ -1,0 +1,165 @@
+//! Rows read and written per message under load. `docs/performance.md` has the figures.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use quorate_machine::command::{Op, Order, Outcome, Publish, Put, Settle, Transact};
+use quorate_machine::reply::Reply;
+use quorate_machine::store::{Read, Store, StoreError};
+use quorate_machine::{FORMAT_VERSION, MemoryStore, apply, check};
+
+use crate::batched::{create, open, packed, publish, require, step, to};
+use crate::common::{Got, World, attach, range};
+
+const KEYS: u64 = 10_000;
+const CONSUMERS: u8 = 8;
+/// Messages per publish, and transactions or acknowledgements per entry.
+const BATCH: u64 = 64;
+const ROUNDS: u64 = 300;
+
+/// Counts the calls that a production build makes.
+struct Counting<'a>(&'a mut MemoryStore, Cell<u64>);
+
+impl Counting<'_> {
+    fn count(&self) -> &MemoryStore {
+        self.1.update(|calls| calls + 1);
+        self.0
+    }
+}
+
+impl Read for Counting<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.count().get(key)
+    }
+
+    fn get_for_check(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.0.get(key)
+    }
+
+    fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.count().first(from, to)
+    }
+
+    fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        self.count().last(from, to)
+    }
+}
+
+impl Store for Counting<'_> {
+    fn put(&mut self, key: &[u8], value: Bytes) -> Result<(), StoreError> {
+        self.count();
+        self.0.put(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        self.count();
+        self.0.delete(key)
+    }
+}
+
+/// A producer and consumers, each of whose requests is an entry of its own.
+struct Load {
+    world: World,
+    version: u32,
+    /// The key of the message with this number.
+    key: fn(u64) -> String,
+    published: u64,
+    leased: Vec<Got>,
+    rows: u64,
+}
+
+impl Load {
+    /// Consumers have no credit to spare, so a message is published, leased and settled in three entries.
+    fn new(version: u32, order: Order, key: fn(u64) -> String) -> Self {
+        let mut load = Self { world: World::new(), version, key, published: 0, leased: Vec::new(), rows: 0 };
+        load.entry(&[create("jobs", order), create("next", Order::None), open("worker"), open("producer")]);
+        (0..2 * CONSUMERS).for_each(|_| load.publish());
+        (0..CONSUMERS).for_each(|name| drop(load.entry(&[attach("jobs", name, BATCH as u32)])));
+        load
+    }
+
+    fn entry(&mut self, ops: &[Op]) -> Vec<Reply> {
+        let mut store = Counting(&mut self.world.store, Cell::new(0));
+        let applied = apply(&mut store, &packed(self.version, ops)).expect("memory works");
+        let replies = applied.replies.iter().map(|reply| reply.clone().expect("it is accepted")).collect();
+        self.rows += store.1.get();
+        self.world.last = Some(applied);
+        self.leased.extend(self.world.got());
+        replies
+    }
+
+    fn publish(&mut self) {
+        let acked_seq = self.published;
+        self.published += BATCH;
+        let batch = publish(to("jobs", (acked_seq..self.published).map(self.key)));
+        self.entry(&[Publish { producer: 2, epoch: 1, first_seq: acked_seq + 1, acked_seq, ..batch }.into()]);
+    }
+
+    /// Rows per message, with its first publish.
+    fn run(mut self, mut settle: impl FnMut(&mut Self, Vec<Got>)) -> f64 {
+        self.rows = 0;
+        for _ in 0..ROUNDS {
+            self.publish();
+            let oldest = self.leased.drain(..BATCH as usize).collect();
+            settle(&mut self, oldest);
+        }
+        check::check(&self.world.store).expect("the state is sound");
+        self.rows as f64 / (ROUNDS * BATCH) as f64
+    }
+}
+
+/// Each step acknowledges, publishes, and writes one of 10,000 keys whose version it requires.
+fn per_transaction(version: u32) -> f64 {
+    let (mut seq, mut versions) = (0, vec![0; KEYS as usize]);
+    Load::new(version, Order::None, |_| String::new()).run(|load, leased| {
+        let (acked_seq, slot) = (seq, |seq: u64| (seq % KEYS) as usize);
+        let steps = (acked_seq + 1..).zip(leased).map(|(seq, got)| {
+            let key = format!("order/{}", slot(seq));
+            let (require, put) =
+                (vec![require(&key, versions[slot(seq)])], vec![Put { key, ..Put::default() }]);
+            Transact { acked_seq, require, put, ..step(seq, got) }.into()
+        });
+        for reply in load.entry(&steps.collect::<Vec<_>>()) {
+            let Reply::Transacted(done) = reply else { panic!("{reply:?}") };
+            seq += 1;
+            versions[slot(seq)] = done.versions[0];
+        }
+    })
+}
+
+fn per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
+    Load::new(version, Order::Key, key).run(|load, leased| {
+        let settles = leased.chunk_by(|a, b| a.consumer == b.consumer).map(|held| {
+            let ranges = held.iter().map(|got| range(*got, 1, Outcome::Ack)).collect();
+            Settle { consumer: held[0].consumer, ranges, reasons: Vec::new() }.into()
+        });
+        for reply in load.entry(&settles.collect::<Vec<_>>()) {
+            assert_eq!(reply, Reply::Settled(Default::default()));
+        }
+    })
+}
+
+#[test]
+fn a_transaction_takes_at_most_6_rows() {
+    let (before, now) = (per_transaction(1), per_transaction(FORMAT_VERSION));
+    println!("rows per transaction: {now:.1}, in version 1 {before:.1}");
+    assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
+}
+
+#[test]
+fn a_message_in_order_by_key_takes_at_most_5_rows_if_its_key_is_free() {
+    let in_turn = |number| format!("key-{}", number % KEYS);
+    let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
+    println!("rows per message, keys in turn: {now:.1}, in version 1 {before:.1}");
+    assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
+}
+
+/// A tenth of the messages wait behind another of their key, and split the runs around them.
+#[test]
+fn random_keys_take_fewer_rows_than_in_version_1() {
+    let random =
+        |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
+    let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));
+    println!("rows per message, random keys: {now:.1}, in version 1 {before:.1}");
+    assert!(now < 0.7 * before, "{now}, {before}");
+}
