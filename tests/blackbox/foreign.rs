@@ -94,9 +94,9 @@ fn run_while(happens: impl FnOnce(&mut Cluster, usize)) {
     let mut foreign = Foreign::start(&cluster.nodes()[follower].client_addr);
 
     let found = foreign.step("found");
-    assert_eq!(found["leader"], cluster.nodes()[leader].client_addr, "the follower tells who leads");
+    assert_eq!(found["leader"], cluster.nodes()[follower].client_addr, "the follower forwards its calls");
     let members: BTreeSet<&str> = cluster.nodes().iter().map(|node| &node.client_addr[..]).collect();
-    assert_eq!(found["members"], json!(members), "the leader tells who else there is");
+    assert_eq!(found["members"], json!(members), "it learns the other members");
     assert_eq!(found["created"], json!([true, true, true, true, true, false]));
 
     let once = foreign.step("once");

@@ -138,7 +138,7 @@ test('parked messages are redriven and discarded by reason, and by key', async (
   await submit(page, 'Discard');
   expect(await api.sub('mail')).toMatchObject({ discarded: 1, stats: { ready: 2, parked: 2 } });
 
-  await link(page, 'to-3').click();
+  await link(rows(page, 'Messages'), 'to-3').click();
   await expect(rows(page, 'Messages')).toHaveCount(1);
   await button(page, 'Redrive key').click();
   await submit(page, 'Redrive');

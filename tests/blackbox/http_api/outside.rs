@@ -45,9 +45,10 @@ fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
         .timeout(s(1200))
         .run()
         .ok();
-    let line = ran.stdout.lines().find(|line| line.contains(" generated")).expect("a summary");
-    println!("{line}");
-    line.split_whitespace().next().expect("a count").parse().expect("a count")
+    let count = |line: &str| line.trim().split_once(" generated")?.0.parse().ok();
+    let cases = ran.stdout.lines().find_map(count).unwrap_or_else(|| panic!("no summary: {}", ran.stdout));
+    println!("{cases} cases");
+    cases
 }
 
 #[test]
