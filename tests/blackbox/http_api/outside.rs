@@ -77,7 +77,7 @@ fn generated_requests_get_only_documented_answers() {
         &header,
         "--exclude-operation-id-regex",
         last,
-    ]) + run(&["--phases", "fuzzing", "-n", "20"])
+    ]) + run(&["--phases", "fuzzing", "-n", "45"])
         + run(&[
             "--phases",
             "fuzzing",

@@ -20,7 +20,6 @@ pub fn lint() -> bool {
         && step("Clippy", || {
             each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"])
         })
-        && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("console", console)
 }
 
@@ -36,6 +35,7 @@ pub fn everything_else() -> bool {
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
     step("client-only build", || cargo(client_only, &[]))
+        && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))
         // Advisories need a database that not every machine can reach.
         && step("licences and bans", || each_workspace("deny", &["check", "bans", "licenses", "sources"]))

@@ -17,7 +17,7 @@ usage: cargo xtask COMMAND [ARGUMENT…]
   test [NAME]      every test that guards a promise, or those whose names contain NAME
   full             the slow tests: chaos, drills, planted bugs, fresh seeds, fuzzers; needs root
   tidy             the source rules alone
-  lint             formatting, Clippy and rustdoc
+  lint             formatting, Clippy and the console's checks
   verify           lint, then test: what CI runs
   fix              formats, and applies Clippy's suggestions
   sim ARGUMENT…    the simulator: `cargo xtask sim run --seed 7`

@@ -69,7 +69,7 @@ pub struct Args {
     /// Comma-separated host names, besides localhost, under which a cluster without users serves the HTTP API
     #[arg(long, value_name = "NAMES")]
     http_hosts: Option<String>,
-    /// Comma-separated origins, such as https://app.example.com, whose pages may call the HTTP API
+    /// Comma-separated origins, such as `https://app.example.com`, whose pages may call the HTTP API
     #[arg(long, value_name = "ORIGINS")]
     http_cors_origins: Option<String>,
     /// How long the HTTP API remembers an Idempotency-Key [default: 1h]
