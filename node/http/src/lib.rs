@@ -33,9 +33,13 @@ pub fn routes(port: Port) -> Router {
         let problem = Problem::invalid(format!("this route does not support {method}"));
         problem.status(StatusCode::METHOD_NOT_ALLOWED).action("use a method from the response's Allow header")
     };
-    let not_found = async || {
+    let not_found = async |headers: axum::http::HeaderMap| {
+        // A gRPC client at the wrong port would take a body for a broken message, and retry.
+        if headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+            return Err(StatusCode::NOT_FOUND);
+        }
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
-        problem.action("see /v1/openapi.json for the routes")
+        Ok(problem.action("see /v1/openapi.json for the routes"))
     };
     let api = Router::from(routes::all())
         .route_layer(from_fn_with_state(gate, gate::pass))

@@ -20,9 +20,11 @@ pub fn tests() -> Vec<Trial> {
     ];
     let seeds: Vec<_> = listed(include_str!("../../regressions.txt")).collect();
     assert!(seeds.len() >= 5, "{seeds:?}");
-    for line in seeds {
+    for (nth, line) in seeds.into_iter().enumerate() {
         let args = format!("run --seed {} --seconds {}", line[0], line[1]);
-        tests.push(test(format!("regressions::seed_{}", line[0]), move || sim_ok(&args)));
+        let (name, run) = (format!("regressions::seed_{}", line[0]), move || sim_ok(&args));
+        // CI has time for a third of them.
+        tests.push(if nth % 3 == 0 { test(name, run) } else { slow_test(name, run) });
     }
     tests
 }

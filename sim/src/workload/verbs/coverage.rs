@@ -35,6 +35,7 @@ const USED: &[(&str, &[&str])] = &[
             "list_schedules",
         ],
     ),
+    ("rpc Commit", &["transact"]),
     ("rpc Open", &["transact"]),
     ("rpc Transact", &["transact", "move_parked"]),
     ("rpc Get", &["get_kv"]),
