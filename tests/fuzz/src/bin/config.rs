@@ -10,6 +10,9 @@ use std::sync::LazyLock;
 #[path = "../../../../node/cli/src/server/settings.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod settings;
+#[path = "../../../../node/cli/src/server/http.rs"]
+#[allow(dead_code, reason = "the command uses the rest")]
+mod http;
 #[path = "../../../../node/cli/src/clock.rs"]
 #[allow(dead_code, reason = "the command uses the rest")]
 mod clock;
