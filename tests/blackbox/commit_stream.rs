@@ -44,7 +44,8 @@ fn each_transaction_gets_its_own_answer_also_through_a_follower() {
         let refused = reasons().await.expect_err("too many");
         assert!(refused.code() == Code::InvalidArgument && refused.message().contains("128"), "{refused:?}");
     });
-    assert!(!cluster.quorate(&["kv", "list"]).ok().stdout.contains("\nd "));
+    let keys = cluster.quorate(&["kv", "list", "-o", "json"]).ok().stdout;
+    assert!(keys.contains(r#""key":"c""#) && !keys.contains(r#""key":"d""#), "{keys}");
 }
 
 #[test]
