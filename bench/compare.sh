@@ -8,12 +8,12 @@ usage: bench/compare.sh [--runs 5] [--seconds 10] [--peers quorate,rabbitmq,nats
 
 ROW: $(printf '%s ' "${rows[@]}")
 Works below \${TMPDIR:-/var/tmp}, which should be on a real disk. QUORATE names another binary than target/release/quorate.
+RIVALS names an existing build of bench/rivals.
 END
 }
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 quorate=${QUORATE:-$bench/../target/release/quorate}
-generator=$bench/rivals/target/release/quorate-rivals
 # What measures single messages comes first, before a broker is busy with the remains of full loads; what harms the
 # cluster comes last.
 rows=(one-in-flight pipeline-2000 pipeline publish-100 publish-1k publish-16k drain kill-leader silent-leader)
@@ -95,8 +95,7 @@ prepare() {
     for tool in jq cargo setsid timeout; do
         command -v $tool >/dev/null || { say "$tool is missing: apt-get install --no-install-recommends $tool"; exit 1; }
     done
-    # Said, since .cargo/config.toml has another place for whoever stands below the root.
-    cargo build --release --quiet --manifest-path "$bench/rivals/Cargo.toml" --target-dir "$bench/rivals/target" || exit 1
+    find_generator || exit 1
     scratch=$(mktemp -d "${TMPDIR:-/var/tmp}/quorate-compare.XXXXXX") || exit 1
     trap clean EXIT
     trap 'exit 130' INT TERM HUP
@@ -191,7 +190,7 @@ about() {
     for peer in "${present[@]}"; do
         case $peer in
         quorate) echo "* quorate: $("$quorate" --version), sources at $(git -C "$bench" describe --always --dirty 2>/dev/null)" ;;
-        rabbitmq) echo "* rabbitmq: $(rabbitmq_sbin | grep -o 'server-[^/]*'), quorum queue of 3 members" ;;
+        rabbitmq) echo "* rabbitmq: $(rabbitmq_version), quorum queue of 3 members" ;;
         nats) echo "* nats: $(nats-server --version 2>&1), file stream R3, which syncs its files every 2 minutes and not before a confirmation" ;;
         esac
     done

@@ -79,6 +79,15 @@ stop() {
 
 gone() { ! kill -0 "$1"; }
 
+# Sets $generator to $RIVALS, or to a new build of rivals/.
+find_generator() {
+    generator=${RIVALS:-$bench/rivals/target/release/quorate-rivals}
+    # The target directory is explicit because .cargo/config.toml sets another one.
+    [[ -n ${RIVALS:-} ]] ||
+        cargo build --release --quiet --manifest-path "$bench/rivals/Cargo.toml" --target-dir "$bench/rivals/target" || return
+    [[ -x $generator ]] || { say "$generator is not an executable"; return 1; }
+}
+
 # --- Quorate
 
 quorate_needs() { [[ -x $quorate ]] || echo "$quorate (cargo build --release)"; }
@@ -116,7 +125,14 @@ node_of_role() {
 
 # --- RabbitMQ
 
-rabbitmq_sbin() { compgen -G '/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin' | tail -n 1; }
+# Prefers a conda environment in PATH to Debian's package. The commands in PATH are only wrappers.
+rabbitmq_sbin() {
+    local wrapper
+    wrapper=$(command -v rabbitmq-server)
+    compgen -G "${wrapper%/bin/*}/lib/rabbitmq/sbin" || compgen -G '/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin' | tail -n 1
+}
+
+rabbitmq_version() { compgen -G "$(rabbitmq_sbin)/../plugins/rabbit-[0-9]*" | sed 's/.*rabbit-//'; }
 
 rabbitmq_needs() { [[ -n $(rabbitmq_sbin) ]] || echo "rabbitmq-server"; }
 
@@ -126,6 +142,9 @@ rabbitmq_nodes() { echo "127.0.0.1:$rabbitmq_port,127.0.0.1:$((rabbitmq_port + 1
 rabbitmq_environment() {
     export HOME=$scratch/rabbitmq/home ERL_EPMD_PORT=$((rabbitmq_port + 9)) ERL_EPMD_ADDRESS=127.0.0.1
     export RABBITMQ_CONF_ENV_FILE=/dev/null
+    # Keeps every Erlang VM on loopback: the servers, their helpers for peer discovery, and rabbitmqctl.
+    export ERL_AFLAGS='-kernel inet_dist_use_interface {127,0,0,1}'
+    export RABBITMQ_CTL_DIST_PORT_MIN=$((rabbitmq_port + 30)) RABBITMQ_CTL_DIST_PORT_MAX=$((rabbitmq_port + 39))
 }
 
 rabbitmq_start() {
@@ -167,7 +186,6 @@ END
         export RABBITMQ_DIST_PORT=$((rabbitmq_port + 10 + i)) RABBITMQ_CONFIG_FILE=$dir/n$i.conf
         export RABBITMQ_MNESIA_BASE=$dir/n$i RABBITMQ_LOG_BASE=$dir/log$i RABBITMQ_PID_FILE=$dir/server$i.pid
         export RABBITMQ_ENABLED_PLUGINS_FILE=$dir/n$i.plugins RABBITMQ_FEATURE_FLAGS_FILE=$dir/n$i.flags
-        export RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="-kernel inet_dist_use_interface {127,0,0,1}"
         spawn rabbitmq "$i" "$(rabbitmq_sbin)/rabbitmq-server"
     )
 }

@@ -38,6 +38,8 @@ pub enum Work {
     Pipeline,
     /// Consumers of a backlog that is made first
     Drain,
+    /// Producers, and consumers that acknowledge and publish in a transaction; RabbitMQ only
+    Transact,
     /// A publisher with one message in flight, while the leader's process is killed
     Gap,
     /// The same, while the leader's process is stopped: its connections stay and say nothing
@@ -57,7 +59,7 @@ pub struct LoadArgs {
     /// How many producers
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     producers: u32,
-    /// How many consumers, for `pipeline` and `drain`
+    /// How many consumers, for `pipeline`, `drain` and `transact`
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     consumers: u32,
     /// Most messages that a producer has without a confirmation
@@ -81,6 +83,9 @@ pub struct LoadArgs {
     /// For `drain`: length of the backlog
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub messages: u64,
+    /// For `transact`: most steps in one commit
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub batch: u16,
 }
 
 impl LoadArgs {

@@ -2,9 +2,10 @@
 
 use std::future::Future;
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, bail};
 use futures::future::BoxFuture;
-use quorate_load::Broker;
+use quorate_load::{Broker, Load};
+use serde_json::Value;
 
 /// What a client's answer is made of whose future has no name of its own.
 pub type Confirm = BoxFuture<'static, Result<()>>;
@@ -21,6 +22,11 @@ pub trait Cluster: Broker<Error = Error> {
 
     /// How many messages the queue holds, as this node says.
     fn stored(&self, node: usize) -> impl Future<Output = Result<u64>> + Send;
+
+    /// Measures workflow steps that consume the queue, with up to `batch` of them in one commit.
+    async fn transact(&self, _load: Load, _batch: u16, _pids: &[i32]) -> Result<Value> {
+        bail!("`transact` needs --broker rabbitmq; for Quorate, use `quorate bench transact`")
+    }
 
     /// Deletes the queue.
     fn delete(&self) -> impl Future<Output = Result<()>> + Send;

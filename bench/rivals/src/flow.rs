@@ -61,7 +61,7 @@ pub async fn drain<C: Cluster>(cluster: &C, load: Load, messages: u64, pids: &[i
 }
 
 /// What had been used when the measured time began and ended.
-async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
+pub async fn measure(clock: Clock, pids: &[i32]) -> Result<(Sample, Sample)> {
     sleep_until(clock.from).await;
     let before = Sample::take(pids)?;
     sleep_until(clock.to).await;
@@ -91,13 +91,14 @@ pub fn verdict(report: &mut Value, tallies: &[&Tally], missing: u64, repeated: u
 }
 
 /// Null where nothing was timed.
-fn percentiles(tally: &Tally) -> Value {
+pub fn percentiles(tally: &Tally) -> Value {
     tally
         .percentiles()
         .map_or(Value::Null, |of| json!({ "p50": of.p50, "p99": of.p99, "p999": of.p999, "max": of.max }))
 }
 
-fn rates(report: &mut Value, load: &Load, messages: u64, seconds: f64) {
+/// Adds the count and the throughput to a report.
+pub fn rates(report: &mut Value, load: &Load, messages: u64, seconds: f64) {
     let rate = messages as f64 / seconds;
     report["messages"] = json!(messages);
     report["seconds"] = json!((seconds * 1000.0).round() / 1000.0);

@@ -1,5 +1,5 @@
 //! One load (`client/load`) for Quorate, RabbitMQ and NATS: the same code measures all three.
-//! `bench/compare.sh` drives it.
+//! `bench/compare.sh` and `bench/workflow.sh` drive it.
 
 mod arguments;
 mod broker;
@@ -9,6 +9,7 @@ mod gap;
 mod nats;
 mod quorate;
 mod rabbitmq;
+mod step;
 
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ async fn run<C: Cluster>(cluster: C, args: &Args) -> Result<Value> {
         Work::Publish => flow::publish(&cluster, load, pids).await,
         Work::Pipeline => flow::pipeline(&cluster, load, pids).await,
         Work::Drain => flow::drain(&cluster, load, args.load.messages, pids).await,
+        Work::Transact => cluster.transact(load, args.load.batch, pids).await,
         // The cluster has lost a node and is thrown away.
         Work::Gap => return gap::run(&cluster, load, pids, Signal::KILL).await,
         Work::Silence => return gap::run(&cluster, load, pids, Signal::STOP).await,

@@ -15,15 +15,18 @@ use lapin::options::{
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
-use quorate_load::{Broker, Consumer, Producer};
+use quorate_load::{Broker, Consumer, Load, Producer};
+use serde_json::Value;
 
 use crate::broker::{Cluster, Confirm};
+use crate::step;
 
 /// Unacknowledged messages of one consumer.
 const PREFETCH: u16 = 256;
 /// Most deliveries taken at once.
 const CHUNK: usize = 64;
-const PERSISTENT: u8 = 2;
+/// The delivery mode of durable messages.
+pub const PERSISTENT: u8 = 2;
 /// The queue is declared here, and the locator `client-local` makes this node its leader.
 const HOME: usize = 0;
 
@@ -44,6 +47,15 @@ impl RabbitMq {
         let channel = connection.create_channel().await?;
         Ok((connection, channel))
     }
+
+    /// Connects a consumer that takes up to `chunk` deliveries at once.
+    pub async fn subscribe(&self, node: usize, prefetch: u16, chunk: usize) -> Result<Subscriber> {
+        let (connection, channel) = self.connect(node).await?;
+        channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+        let (queue, options) = (self.queue.as_str().into(), BasicConsumeOptions::default());
+        let deliveries = channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?;
+        Ok(Subscriber { connection, channel, deliveries: deliveries.ready_chunks(chunk) })
+    }
 }
 
 impl Broker for RabbitMq {
@@ -58,11 +70,7 @@ impl Broker for RabbitMq {
     }
 
     async fn consumer(&self, node: usize) -> Result<Subscriber> {
-        let (connection, channel) = self.connect(node).await?;
-        channel.basic_qos(PREFETCH, BasicQosOptions::default()).await?;
-        let (queue, options) = (self.queue.as_str().into(), BasicConsumeOptions::default());
-        let deliveries = channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?;
-        Ok(Subscriber { connection, channel, deliveries: deliveries.ready_chunks(CHUNK) })
+        self.subscribe(node, PREFETCH, CHUNK).await
     }
 }
 
@@ -87,6 +95,10 @@ impl Cluster for RabbitMq {
         let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let queue = channel.queue_declare(self.queue.as_str().into(), options, FieldTable::default()).await?;
         Ok(queue.message_count().into())
+    }
+
+    async fn transact(&self, load: Load, batch: u16, pids: &[i32]) -> Result<Value> {
+        step::run(self, load, batch, pids).await
     }
 
     async fn delete(&self) -> Result<()> {
@@ -134,7 +146,8 @@ impl Producer for Publisher {
 /// See [`Consumer`].
 pub struct Subscriber {
     connection: Connection,
-    channel: Channel,
+    /// The channel that the deliveries arrive on.
+    pub channel: Channel,
     deliveries: ReadyChunks<lapin::Consumer>,
 }
 
