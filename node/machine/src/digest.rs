@@ -78,6 +78,11 @@ impl<'a, S: Store> Digested<'a, S> {
         self.touched.set(self.touched.get() + rows);
     }
 
+    /// For reads that the caller counts with [`Digested::work`].
+    pub(crate) fn uncounted(&self) -> &S {
+        self.store
+    }
+
     /// A row is about to change: it is not remembered, and neither is what was the last before it.
     fn forget(&self, key: &[u8]) {
         if key.first() == Some(&(Table::Chunk as u8)) {
@@ -125,6 +130,20 @@ impl<'a, S: Store> Digested<'a, S> {
         self.forget(key);
         self.note(key, old);
         self.store.put(key, value)
+    }
+
+    /// Sets or removes a row whose former value is known.
+    pub(crate) fn change(
+        &mut self,
+        key: &Key,
+        old: Option<&[u8]>,
+        new: Option<Vec<u8>>,
+    ) -> Result<(), StoreError> {
+        match (old, new) {
+            (old, Some(new)) => self.replace(key, old, new.into()),
+            (Some(old), None) => self.remove(key, old),
+            (None, None) => Ok(()),
+        }
     }
 
     /// Sets a row that is known to be absent.

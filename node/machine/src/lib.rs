@@ -25,6 +25,7 @@ pub mod digest;
 pub mod effect;
 mod error;
 mod ids;
+mod lane_store;
 pub mod legacy;
 pub mod limits;
 mod lookup;
@@ -64,7 +65,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -96,11 +96,20 @@ impl<T: Header> Slots<T> {
     }
 
     pub(crate) fn load(&mut self, rows: &impl Read, id: T::Id) -> Result<&mut Option<T>, StoreError> {
+        self.load_with(id, |key| rows.get(key))
+    }
+
+    /// `read` is called if the row is not loaded yet.
+    pub(crate) fn load_with(
+        &mut self,
+        id: T::Id,
+        read: impl FnOnce(&Key) -> Result<Option<Bytes>, StoreError>,
+    ) -> Result<&mut Option<T>, StoreError> {
         let slot = match self.slots.entry(id) {
             Entry::Occupied(slot) => slot.into_mut(),
             Entry::Vacant(slot) => {
                 let key = T::key(id);
-                let stored = rows.get(&key)?;
+                let stored = read(&key)?;
                 let row = stored.clone().map(|value| row::decode(&key, value)).transpose()?;
                 slot.insert(Box::new(Slot { stored, row, is_noted: false }))
             }
@@ -142,20 +151,17 @@ impl<T: Header> Slots<T> {
         }
     }
 
+    /// The rows that have changed, in ascending order, with their old and new values.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (T::Id, Option<&[u8]>, Option<Vec<u8>>)> {
+        self.slots.iter().filter_map(|(id, slot)| {
+            let new = slot.row.as_ref().filter(|row| !row.is_void()).map(T::encode_to_vec);
+            let old = slot.stored.as_deref();
+            (old != new.as_deref()).then_some((*id, old, new))
+        })
+    }
+
     /// Writes the rows that have changed.
-    pub(crate) fn write<S: Store>(&mut self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
-        for (id, slot) in &self.slots {
-            match (&slot.stored, slot.row.as_ref().filter(|row| !row.is_void())) {
-                (old, Some(row)) => {
-                    let new = Bytes::from(row.encode_to_vec());
-                    if old.as_ref() != Some(&new) {
-                        rows.replace(&T::key(*id), old.as_deref(), new)?;
-                    }
-                }
-                (Some(old), None) => rows.remove(&T::key(*id), old)?,
-                (None, None) => {}
-            }
-        }
-        Ok(())
+    pub(crate) fn write<S: Store>(&self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
+        self.changes().try_for_each(|(id, old, new)| rows.change(&T::key(id), old, new))
     }
 }

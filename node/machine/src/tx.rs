@@ -10,6 +10,7 @@ use quorate_simpoint::{Bug, planted};
 use crate::digest::Digested;
 use crate::effect::Effect;
 use crate::error::Stop;
+use crate::lane_store::LaneStore;
 use crate::ops::deferred::Deferred;
 use crate::receipts::Receipts;
 use crate::slots::Slots;
@@ -51,6 +52,7 @@ pub(crate) struct Tx<'a, S: Store> {
     consumers: Slots<Consumer>,
     producers: Slots<Producer>,
     lanes: Slots<Lane>,
+    lane_store: LaneStore,
 }
 
 /// What there is to say of an entry that is done.
@@ -95,6 +97,7 @@ impl<'a, S: Store> Tx<'a, S> {
             consumers: Slots::new(),
             producers: Slots::new(),
             lanes: Slots::new(),
+            lane_store: LaneStore::default(),
         })
     }
 
@@ -105,7 +108,7 @@ impl<'a, S: Store> Tx<'a, S> {
         self.subs.write(&mut self.rows)?;
         self.consumers.write(&mut self.rows)?;
         self.producers.write(&mut self.rows)?;
-        self.lanes.write(&mut self.rows)?;
+        self.lane_store.write(&mut self.rows, self.version, self.lanes.changes())?;
         let rows = self.rows.touched();
         let next_deadline_ms = time::next_deadline_ms(&self.rows)?;
         self.rows.finish()?;
@@ -317,12 +320,17 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// The lane of a key; a new one if it has none.
     pub(crate) fn lane(&mut self, id: LaneId) -> Result<&mut Lane, StoreError> {
-        Ok(self.lanes.load(&self.rows, id)?.get_or_insert_default())
+        let read = |_: &Key| {
+            self.rows.work(1); // in every version, however the lane is stored
+            self.lane_store.get(self.rows.uncounted(), id)
+        };
+        Ok(self.lanes.load_with(id, read)?.get_or_insert_default())
     }
 
     /// A subscription's number is given up: what stands under it is swept, and must not be written any more.
     pub(crate) fn forget_lanes(&mut self, sub: SubId) {
         self.lanes.retain(|id| id.sub != sub);
+        self.lane_store.forget(sub);
     }
 
     /// The subscription that has a seat.

@@ -32,6 +32,9 @@ pub const OWNERS: u32 = 2;
 /// chunk, and receipts of transactions are stored in pages. A lease leaves the lane of its key unchanged.
 pub const BATCHED: u32 = 3;
 
+/// The lanes of order `key` are stored in pages. The publishes of an entry look their queue up once.
+pub const PAGED_LANES: u32 = 4;
+
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Versions {

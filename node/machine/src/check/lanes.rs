@@ -22,9 +22,7 @@ pub(super) fn check(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Re
         }
     }
     let (mut parked, mut next, mut queued) = (0, Vec::new(), 0);
-    for (key, value) in scan(store, &key::of_sub(Table::Lane, id))? {
-        let lane_id = key::last_u64(&key).map_err(failed)?;
-        let lane = lanes::read(store, id, &key, value).map_err(failed)?;
+    for (lane_id, lane) in lanes::list(store, id, usize::MAX).map_err(failed)? {
         let members = members.remove(&lane_id).unwrap_or_default();
         check_lane(id, sub, &lane, &members)
             .map_err(|what| format!("{id:?}, ordering group {lane_id:x}: {what}"))?;

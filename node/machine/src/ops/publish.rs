@@ -18,12 +18,16 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, ProducerRun};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
+use crate::versions::PAGED_LANES;
 
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish { lengths, messages: bytes, attributes, .. } = &command;
     let (lengths, attributes) = (&lengths[..], *attributes);
     let all = Messages { lengths, bytes, attributes, producer: command.producer, forwarded: false };
-    let id = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
+    let id = match tx.version >= PAGED_LANES {
+        true => super::deferred::queue(tx, &command.namespace, &command.queue)?,
+        false => lookup::queue(&tx.rows, &command.namespace, &command.queue)?,
+    };
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
         let positions = append::plan_or_defer(tx, id, all)?.carry_out(tx)?;

@@ -241,14 +241,8 @@ fn total(store: &impl Read, id: SubId, sub: &Sub, stat: &Stat) -> Result<Option<
 }
 
 fn keys(store: &impl Read, id: SubId, found: &mut Vec<Obstacle>) -> Result<(), StoreError> {
-    let lanes = key::of_sub(Table::Lane, id);
-    let (mut from, mut looked_at) = (lanes.clone(), 0);
-    while looked_at < LOOKED_AT {
-        let Some((row_key, value)) = store.first(&from, &lanes.end())? else { return Ok(()) };
-        looked_at += 1;
-        let lane = crate::subs::lanes::read(store, id, &row_key, value)?;
-        found.extend(lane_obstacle(store, id, key::last_u64(&row_key)?, &lane)?);
-        from = key::Key::read(&row_key)?.next();
+    for (hash, lane) in crate::subs::lanes::list(store, id, LOOKED_AT)? {
+        found.extend(lane_obstacle(store, id, hash, &lane)?);
     }
     Ok(())
 }

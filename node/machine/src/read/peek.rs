@@ -9,8 +9,8 @@ use crate::store::{Read, StoreError};
 use crate::subs::lanes;
 use crate::subs::runs::{self, Run};
 use crate::tables::chunk::{self, Chunk};
-use crate::tables::row::{self, Consumer, Lane, Sub};
-use crate::tables::{Failure, Failures, SubId, key};
+use crate::tables::row::{self, Consumer, Sub};
+use crate::tables::{Failure, Failures, LaneId, SubId, key};
 
 const COUNT_DEFAULT: u32 = 20;
 
@@ -136,8 +136,7 @@ fn stretch(store: &impl Read, id: SubId, sub: &Sub, at: u64, tail: u64) -> Resul
 
 fn is_key_parked(store: &impl Read, id: SubId, position: u64) -> Result<bool, StoreError> {
     let lane = lanes::lane_at(store, id.queue, position)?;
-    let row: Option<Lane> = row::get(store, &key::lane(id, lane))?;
-    Ok(row.is_some_and(|row| row.parked))
+    lanes::is_parked(store, LaneId { sub: id, lane })
 }
 
 /// What was found, and what it took.

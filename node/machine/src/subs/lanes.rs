@@ -13,6 +13,7 @@
 use quorate_simpoint::{Bug, planted};
 
 use super::runs::{self, Run, State};
+use crate::lane_store;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, LaneId, QueueId, SubId, chunk, key, row};
 use crate::tx::Tx;
@@ -186,18 +187,21 @@ pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
     true
 }
 
-/// Decodes a lane for a reader, with all of its leases listed.
-pub(crate) fn read(
-    rows: &impl Read,
-    sub: SubId,
-    key: &[u8],
-    value: bytes::Bytes,
-) -> Result<row::Lane, StoreError> {
-    let mut lane: row::Lane = row::decode(key, value)?;
-    if let Some(run) = runs::at(rows, sub, lane.offered)? {
-        list_lease(&mut lane, run.state);
-    }
-    Ok(lane)
+/// The first lanes by their hashes, for a reader: all of their leases are listed.
+pub(crate) fn list(rows: &impl Read, sub: SubId, most: usize) -> Result<Vec<(u64, row::Lane)>, StoreError> {
+    let decode = |(hash, value)| {
+        let mut lane: row::Lane = row::decode(&key::lane(sub, hash), value)?;
+        if let Some(run) = runs::at(rows, sub, lane.offered)? {
+            list_lease(&mut lane, run.state);
+        }
+        Ok((hash, lane))
+    };
+    lane_store::list(rows, sub, most)?.into_iter().map(decode).collect()
+}
+
+/// Whether a key is parked.
+pub(crate) fn is_parked(rows: &impl Read, id: LaneId) -> Result<bool, StoreError> {
+    Ok(rows.get(&key::parked_lane(id.sub, id.lane))?.is_some())
 }
 
 fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {

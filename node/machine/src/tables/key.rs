@@ -297,6 +297,11 @@ pub(crate) fn lane(id: SubId, lane: u64) -> Key {
     Key::table(Table::Lane).sub(id).u64(lane)
 }
 
+/// Sorts after every [`lane`] of the subscription.
+pub(crate) fn lane_page(id: SubId, bound: u64) -> Key {
+    lane(id, u64::MAX).u64(bound)
+}
+
 pub(crate) fn queued(id: SubId, lane: u64, position: u64) -> Key {
     Key::table(Table::Queued).sub(id).u64(lane).u64(position)
 }

@@ -11,6 +11,7 @@ mod failures;
 mod forward;
 pub(crate) mod hash;
 pub mod key;
+pub(crate) mod lane_page;
 mod namespace;
 mod receipt;
 pub(crate) mod row;
@@ -98,7 +99,8 @@ pub enum Table {
     /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it takes everything.
     Filter = 21,
     /// The keys of a subscription that orders by them and has messages of them. Key: namespace, queue,
-    /// subscription, hash of the key (u64). Value: `row::Lane`.
+    /// subscription, hash of the key (u64). Value: `row::Lane`. Since version 4, pages of them. Key:
+    /// namespace, queue, subscription, 2^64 - 1, the highest hash that it covers. Value: see `lane_page`.
     Lane = 22,
     /// The messages of a key that are neither leased nor on offer. Key: as in [`Table::Lane`], position. No
     /// value.

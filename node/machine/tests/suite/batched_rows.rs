@@ -156,10 +156,10 @@ fn a_message_in_order_by_key_takes_at_most_5_rows_if_its_key_is_free() {
 
 /// A tenth of the messages wait behind another of their key, and split the runs around them.
 #[test]
-fn random_keys_take_fewer_rows_than_in_version_1() {
+fn a_message_with_a_random_key_takes_at_most_5_rows() {
     let random =
         |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
     let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));
     println!("rows per message, random keys: {now:.1}, in version 1 {before:.1}");
-    assert!(now < 0.7 * before, "{now}, {before}");
+    assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }

@@ -23,6 +23,7 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 
 pub(super) use appends::{admits, push};
+pub(super) use names::queue;
 
 /// What was answered and is not written yet.
 #[derive(Default)]

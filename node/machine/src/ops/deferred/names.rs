@@ -37,7 +37,7 @@ pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32,
     find(&mut tx.deferred.names.namespaces, ((), name), || lookup::namespace(&tx.rows, name))
 }
 
-pub(super) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
+pub(in crate::ops) fn queue<S: Store>(tx: &mut Tx<'_, S>, space: &str, name: &str) -> Result<QueueId, Stop> {
     let parent = namespace(tx, space)?;
     find(&mut tx.deferred.names.queues, (parent, name), || lookup::queue(&tx.rows, space, name))
 }

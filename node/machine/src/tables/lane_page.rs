@@ -1,0 +1,80 @@
+//! A page of lanes: records in ascending order of their hashes, back to back. A record is the hash of the key
+//! (u64), a length (u16) and an encoded [`Lane`](super::row::Lane).
+
+use bytes::BufMut as _;
+
+use crate::store::StoreError;
+
+/// A longer page is split. LMDB stores a value of this size without an overflow page. Part of the format.
+pub(crate) const BYTES_MAX: usize = 1920;
+const HEAD_BYTES: usize = 10;
+
+/// Takes the first record off a page. Returns its hash and its lane.
+#[inline]
+pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
+    if page.is_empty() {
+        return Ok(None);
+    }
+    let truncated = || StoreError("a page of ordering groups is truncated".into());
+    let (hash, rest) = page.split_first_chunk().ok_or_else(truncated)?;
+    let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let (lane, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(truncated)?;
+    *page = rest;
+    Ok(Some((u64::from_be_bytes(*hash), lane)))
+}
+
+/// A page, split at a hash.
+pub(crate) struct Around<'a> {
+    pub(crate) before: &'a [u8],
+    pub(crate) lane: Option<&'a [u8]>,
+    pub(crate) after: &'a [u8],
+}
+
+pub(crate) fn around(page: &[u8], hash: u64) -> Result<Around<'_>, StoreError> {
+    let mut rest = page;
+    loop {
+        let (before, after) = page.split_at(page.len() - rest.len());
+        match take(&mut rest)? {
+            Some((found, _)) if found < hash => {}
+            Some((found, lane)) if found == hash => {
+                return Ok(Around { before, lane: Some(lane), after: rest });
+            }
+            _ => return Ok(Around { before, lane: None, after }),
+        }
+    }
+}
+
+/// Applies changes that are in ascending order. `None` removes a lane.
+pub(crate) fn edited(mut page: &[u8], changes: &[(u64, Option<Vec<u8>>)]) -> Result<Vec<u8>, StoreError> {
+    let added: usize = changes.iter().flat_map(|(_, lane)| lane).map(|lane| HEAD_BYTES + lane.len()).sum();
+    let mut edited = Vec::with_capacity(page.len() + added);
+    for (hash, lane) in changes {
+        let Around { before, after, .. } = around(page, *hash)?;
+        edited.put_slice(before);
+        if let Some(lane) = lane {
+            let too_long = |_| StoreError("an ordering group is too large for its page".into());
+            edited.put_u64(*hash);
+            edited.put_u16(lane.len().try_into().map_err(too_long)?);
+            edited.put_slice(lane);
+        }
+        page = after;
+    }
+    edited.put_slice(page);
+    Ok(edited)
+}
+
+/// Takes a half-full page off the front of one that is too long. Returns its last hash and its records.
+pub(crate) fn split_off<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
+    let (whole, mut rest) = (*page, *page);
+    while whole.len() > BYTES_MAX
+        && let Some((hash, _)) = take(&mut rest)?
+        && !rest.is_empty()
+    {
+        let taken = whole.len() - rest.len();
+        if taken >= BYTES_MAX / 2 {
+            *page = rest;
+            return Ok(Some((hash, &whole[..taken])));
+        }
+    }
+    Ok(None)
+}
