@@ -363,7 +363,11 @@ impl Run {
             rows_most: checks.rows_most,
             calls: sum(work.calls.iter().map(|((op, _), n)| (*op, *n))),
             answers: sum(work.calls.iter().map(|((_, sort), n)| (*sort, *n))),
-            faults: sum(self.faults.stats()),
+            faults: sum(self
+                .faults
+                .stats()
+                .into_iter()
+                .chain(checks.upgraded.then_some(("upgrade-finalized", 1)))),
             odd: self.points.fired(),
         }
     }

@@ -56,6 +56,8 @@ pub(crate) struct CheckStats {
     pub(crate) held: Counts,
     /// The most rows that an entry touched.
     pub(crate) rows_most: u64,
+    /// Whether the log has entries of more than one format version.
+    pub(crate) upgraded: bool,
     /// Applications of an entry by a node that were compared.
     pub(crate) applied: u64,
     /// How often a node went on after a snapshot.
@@ -197,6 +199,7 @@ impl Checker {
             judged,
             held: self.held.clone(),
             rows_most: self.rows_most,
+            upgraded: self.replay.versions.len() > 1,
             applied: self.log.applied,
             jumps: self.log.jumps,
             unreadable: self.watch.unreadable,

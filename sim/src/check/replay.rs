@@ -40,6 +40,8 @@ pub(super) struct Replay {
     followed: u64,
     pub(super) entries: u64,
     pub(super) scans: u64,
+    /// The format versions of the entries.
+    pub(super) versions: std::collections::BTreeSet<u32>,
 }
 
 impl Replay {
@@ -101,6 +103,7 @@ impl Replay {
         let Ok(batch) = batch else {
             return report.safety("P2", MODEL, at, format!("the entry at {index} cannot be decoded"));
         };
+        self.versions.insert(batch.format_version);
         let most = rows_max();
         if applied.rows > most {
             let what = format!(

@@ -30,6 +30,8 @@ const EVERY_MS_MAX: u64 = 16_000;
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
+/// Every third seed from here on upgrades from format version 1. Lower seeds keep their recorded plans.
+const UPGRADING_SEEDS_FROM: u64 = 1 << 40;
 const MIB: u64 = 1 << 20;
 
 /// Everything that a run's environment does.
@@ -87,8 +89,23 @@ impl Plan {
             damageable,
             faults: Vec::new(),
         };
-        plan.draw_faults(EVERY_MS_MAX);
+        match seed >= UPGRADING_SEEDS_FROM && seed.is_multiple_of(3) {
+            true => plan.draw_faults_around_an_upgrade(),
+            false => plan.draw_faults(EVERY_MS_MAX),
+        }
         plan
+    }
+
+    /// A drawn upgrade often ends before its last node. This one has most of the run to finish.
+    fn draw_faults_around_an_upgrade(&mut self) {
+        self.kinds.retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
+        self.draw_faults(EVERY_MS_MAX);
+        self.kinds.insert(Kind::Upgrade);
+        let (at, until) = (self.duration / 8, self.duration * 31 / 32);
+        let fault = Fault::Upgrade { apart: Duration::from_millis(300) };
+        let place = self.faults.partition_point(|other| other.at < at);
+        self.faults.insert(place, Scheduled { number: 0, at, until, fault });
+        self.faults.iter_mut().enumerate().for_each(|(number, scheduled)| scheduled.number = number);
     }
 
     /// A plan for so many nodes, healthy but for faults of these kinds.

@@ -67,9 +67,9 @@ pub fn soak(seeds: &str) -> bool {
     sim(&["sweep", "--seeds", seeds, "--seconds", "30"])
 }
 
-/// A range that no earlier run has used.
+/// A range that no earlier run has used. From 2^40 on, every third seed upgrades from format version 1.
 fn fresh_seeds(count: u64) -> String {
-    let first = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()) * count;
+    let first = (1 << 40) + SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()) * count;
     format!("{first}..{}", first + count)
 }
 
