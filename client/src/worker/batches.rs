@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::select_all;
+use futures::future::{maybe_done, select_all};
 use quorate_terms::limits::SETTLE_MESSAGES_MAX;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::Instrument as _;
 
-use super::Worker;
 use super::handle::{Again, panicked};
 use super::handled::{Handled, is_nobodys_fault};
 use super::job::Job;
 use super::rate_limit::RateLimiter;
 use super::run::Run;
 use super::timeout;
+use super::{Worker, attach};
 use crate::codec::Codec;
 use crate::consumer::{Delivery, Outcome};
 use crate::error::Error;
@@ -91,7 +91,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Batches<T, C> {
         }
         let (credit, pace) = (worker.credit()?, RateLimiter::new(worker.rate)?);
         let Worker { core, consumer, grace, rules, .. } = worker;
-        let consumer = consumer.credit(credit).attach().await?;
+        let mut stop = std::pin::pin!(maybe_done(stop.map(drop)));
+        let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };
         let linger = linger.min(consumer.lease() / 4);
         let mut run = Run::new(core, consumer, rules);
         let ended = run.take_batches(stop, (size, linger, pace, grace), &handler).await;

@@ -10,13 +10,16 @@ mod run;
 mod timeout;
 
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::maybe_done;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::codec::Codec;
-use crate::consumer::ConsumerBuilder;
+use crate::consumer::{Consumer, ConsumerBuilder};
 use crate::core::Core;
 use crate::error::Error;
 
@@ -30,6 +33,8 @@ use run::Run;
 
 /// Most handlers at once.
 const CONCURRENCY_MAX: usize = 32_768;
+/// A worker that is stopped while it attaches waits this long, so that it can detach or report a refusal.
+const ATTACH_GRACE: Duration = Duration::from_secs(2);
 
 /// Processes a subscription's messages: [`Worker::run`] calls a handler for each one.
 ///
@@ -222,7 +227,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
     {
         let (credit, pace) = (self.credit()?, RateLimiter::new(self.rate)?);
         let Self { core, consumer, concurrency, grace, rules, .. } = self;
-        let consumer = consumer.credit(credit).attach().await?;
+        let mut stop = pin!(maybe_done(stop.map(drop)));
+        let Some(consumer) = attach(consumer.credit(credit), stop.as_mut()).await? else { return Ok(()) };
         let mut run = Run::new(core, consumer, rules);
         let ended = run.take(stop, (concurrency, pace), &handler).await;
         run.finish(grace, ended).await
@@ -261,5 +267,17 @@ impl Working {
     /// Whether the worker has exited on its own because of an error, which [`Working::stop`] returns.
     pub fn is_over(&self) -> bool {
         self.task.is_finished()
+    }
+}
+
+/// Returns `None` if the worker was stopped and the cluster does not respond.
+async fn attach<T, C>(
+    consumer: ConsumerBuilder<T, C>,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Consumer<T, C>>, Error> {
+    tokio::select! {
+        biased;
+        attached = consumer.attach() => attached.map(Some),
+        () = stop.then(|()| tokio::time::sleep(ATTACH_GRACE)) => Ok(None),
     }
 }

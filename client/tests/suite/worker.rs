@@ -51,3 +51,11 @@ async fn the_error_of_a_handler_is_kept_as_far_as_it_fits() {
     assert_eq!(settled(&fake).await.reason, "no".repeat(128));
     worker.stop().await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_cannot_attach_stops_before_its_timeout() {
+    let ([fake], client) = crate::fake::pipes::in_memory(Duration::from_secs(600));
+    fake.state.lock().refuse_all = Some("NO_QUORUM");
+    let worker = client.raw_queue("q").worker().start(|_: Job<Bytes>| async {});
+    tokio::time::timeout(WAIT_TIMEOUT, worker.stop()).await.unwrap().unwrap();
+}
