@@ -106,7 +106,7 @@ impl Connector for TcpConnector {
 
 /// `host:port` of an endpoint, the form in which servers name each other.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Address(String);
+pub(crate) struct Address(Arc<str>);
 
 impl Address {
     /// Reads `http://host:port`, `https://host:port`, `host:port` or `[v6]:port`; the port defaults to 7400.
@@ -125,7 +125,7 @@ impl Address {
                 _ => return Err(bad("the port must be 1 to 65535")),
             },
         };
-        Ok(Self(format!("{}:{port}", authority.host())))
+        Ok(Self(format!("{}:{port}", authority.host()).into()))
     }
 
     pub(crate) fn as_str(&self) -> &str {

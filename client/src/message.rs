@@ -175,12 +175,13 @@ pub(crate) struct Encoder {
     /// Its content type is the same for all.
     message: v1::Message,
     chunk: BytesMut,
+    is_new: bool,
 }
 
 impl Encoder {
     pub(crate) fn new(content_type: &str) -> Self {
         let message = v1::Message { content_type: content_type.to_owned(), ..Default::default() };
-        Self { message, chunk: BytesMut::new() }
+        Self { message, chunk: BytesMut::new(), is_new: true }
     }
 
     pub(crate) fn encode(&mut self, meta: Meta, body: Bytes) -> Bytes {
@@ -197,7 +198,8 @@ impl Encoder {
         message.ttl_ms = millis(meta.ttl);
         message.priority = meta.priority.into();
         let bytes = message.encoded_len();
-        let encoded = if bytes > SMALL_BYTES_MAX {
+        // A transaction's encoder has one message, for which a chunk would be a waste.
+        let encoded = if std::mem::take(&mut self.is_new) || bytes > SMALL_BYTES_MAX {
             message.encode_to_vec().into()
         } else {
             if self.chunk.capacity() < bytes {

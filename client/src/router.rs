@@ -408,7 +408,9 @@ impl Router {
             known.channels.get(answered).filter(|_| is_new).map(|(channel, _)| channel.clone())
         };
         // Members are learnt while there is a leader, so that its loss leaves somebody to ask.
-        if let Some(Some(answer)) = OptionFuture::from(channel.map(members)).await {
+        if let Some(Some(answer)) =
+            OptionFuture::from(channel.map(|channel| Box::pin(members(channel)))).await
+        {
             self.learn(&answer);
         }
         let behind = Address::parse(&self.headers.redirects.unreachable()?).ok()?;

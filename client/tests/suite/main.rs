@@ -8,4 +8,5 @@ mod leader;
 mod otel;
 mod producer;
 mod tracing;
+mod transactions;
 mod worker;

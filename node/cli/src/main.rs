@@ -6,6 +6,7 @@
 //! replicas).
 
 mod advice;
+mod allocator;
 mod audit;
 #[cfg(feature = "node")]
 mod backup;

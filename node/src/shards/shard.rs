@@ -57,7 +57,7 @@ impl Shard {
             let mut leadership = self.leadership.clone();
             let known = leadership.wait_for(|now| now.leader.is_some());
             // The check below says what came of it.
-            let _ = tokio::time::timeout(ELECTION_WAIT, known).await;
+            let _ = Box::pin(tokio::time::timeout(ELECTION_WAIT, known)).await;
         }
         self.check_leader()
     }
@@ -111,7 +111,8 @@ impl Shard {
         if at_once.is_none() || planted(Bug::ForeseenWithoutBarrier) {
             return Ok(at_once);
         }
-        let (found, _) = self.read(|state| op.precheck(state)).await?;
+        // Boxed, so that the future of every command is not as large as this rare one.
+        let (found, _) = Box::pin(self.read(|state| op.precheck(state))).await?;
         Ok(found?)
     }
 

@@ -3,6 +3,7 @@
 
 mod admin;
 pub mod pipes;
+mod transactions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,6 +20,7 @@ use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::consumer_server::{Consumer, ConsumerServer};
 use quorate_proto::v1::producer_server::{Producer, ProducerServer};
 use quorate_proto::v1::queues_server::QueuesServer;
+use quorate_proto::v1::transactions_server::TransactionsServer;
 use quorate_proto::v1::{publish_request, publish_response, receive_request, receive_response};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
@@ -68,6 +70,10 @@ pub struct State {
     pub total: bool,
     /// What the next calls that change queues are answered; then they succeed.
     pub queue_answers: VecDeque<&'static str>,
+    /// Like a server from before the commit stream.
+    pub no_commit_stream: bool,
+    /// How many transactions each request had.
+    pub commits: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -105,6 +111,7 @@ impl Fake {
         let server = tonic::transport::Server::builder()
             .add_service(ProducerServer::new(fake.clone()))
             .add_service(ConsumerServer::new(fake.clone()))
+            .add_service(TransactionsServer::new(fake.clone()))
             .add_service(QueuesServer::new(fake.clone()))
             .add_service(ClusterServer::new(fake.clone()));
         tokio::spawn(server.serve_with_incoming(incoming));

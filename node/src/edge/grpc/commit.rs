@@ -82,9 +82,10 @@ impl Api {
         request: v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Failure> {
         let context = admitted.as_ref().map_err(Failure::clone)?;
-        if is_first {
-            return self.transact_as(context, request).await;
-        }
-        self.transact_as(&self.0.admit_another(context, request.namespace.clone()).await?, request).await
+        let own = match is_first {
+            true => None,
+            false => Some(self.0.admit_another(context, request.namespace.clone()).await?),
+        };
+        self.transact_as(own.as_ref().unwrap_or(context), request).await
     }
 }

@@ -31,6 +31,11 @@ pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 /// How long a proposal waits when a simulation wants it to.
 const WAIT: Duration = Duration::from_millis(20);
 
+/// Entries below this size cost more to replicate than their commands cost to apply.
+const SMALL_BYTES: usize = 128 * 1024;
+/// While this many small entries are in flight, commands gather for the next one.
+const SMALL_IN_FLIGHT_MAX: usize = 2;
+
 /// Takes commands; clones share the proposer.
 #[derive(Clone)]
 pub struct Proposer {
@@ -120,7 +125,10 @@ impl Packer {
 
     async fn run(mut self) {
         let mut is_new = true;
-        while let Ok(permit) = self.in_flight.clone().acquire_owned().await {
+        let small = Arc::new(Semaphore::new(SMALL_IN_FLIGHT_MAX));
+        while let Ok(permit) = self.in_flight.clone().acquire_owned().await
+            && let Ok(small) = small.clone().acquire_owned().await
+        {
             let Some((mut commands, askers)) = self.gathering.next_batch().await else { return };
             if buggify("node/proposal/wait") {
                 tokio::time::sleep(WAIT).await;
@@ -137,10 +145,11 @@ impl Packer {
                 tokio::time::sleep(spent).await;
             }
             let held = Holding::new(Component::Proposed, entry.len());
+            let small = (entry.len() < SMALL_BYTES).then_some(small);
             self.replica
                 .propose(entry, count, move |result| {
                     answer_all(askers, result);
-                    drop((permit, held));
+                    drop((permit, small, held));
                 })
                 .await;
             if buggify("node/proposal/hand_over") {

@@ -4,8 +4,8 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-/// Only keys with names or hashes in them are longer.
-const HEAD_BYTES: usize = 32;
+/// Only keys with names in them are longer.
+const HEAD_BYTES: usize = 40;
 
 /// Ordered as its bytes are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Deref for Key {
 }
 
 impl Ord for Key {
-    #[inline]
+    #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
         for (own, other) in self.head.as_chunks().0.iter().zip(other.head.as_chunks().0) {
             let (own, other) = (u64::from_be_bytes(*own), u64::from_be_bytes(*other));
@@ -77,7 +77,7 @@ mod tests {
         /// They differ late, around the end of the head, and often only by zeros.
         #[test]
         fn keys_are_ordered_as_their_bytes(
-            both in vec(0..2_u8, 0..40),
+            both in vec(0..2_u8, 0..48),
             ends in [vec(0..2_u8, 0..4), vec(0..2_u8, 0..4)],
         ) {
             let [a, b] = ends.map(|end| [both.clone(), end].concat());

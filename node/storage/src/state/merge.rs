@@ -93,13 +93,13 @@ pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Opti
     stored.map(|stored| disk.value(key, stored)).transpose()
 }
 
-/// Whether the disk has `key`.
-pub(crate) fn on_disk(disk: &Disk, key: &[u8]) -> Result<bool, Error> {
-    if disk.empty || key.is_empty() {
-        return Ok(false);
+/// The first key on the disk from `key` on.
+pub(crate) fn next_on_disk<'d>(disk: &'d Disk, key: &[u8]) -> Result<Option<&'d [u8]>, Error> {
+    if disk.empty {
+        return Ok(None);
     }
-    let stored = disk.map.rows.get(disk.view()?.txn(), key).map_err(|e| disk.failed(&e))?;
-    Ok(stored.is_some())
+    let next = disk.map.rows.get_greater_than_or_equal_to(disk.view()?.txn(), key);
+    Ok(next.map_err(|e| disk.failed(&e))?.map(|(key, _)| key))
 }
 
 /// The first row with `from <= key < to`.

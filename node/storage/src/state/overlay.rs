@@ -46,23 +46,17 @@ impl Overlay {
         }
     }
 
-    /// Says nothing about `key` any more.
-    pub fn forget(&mut self, key: &Key) {
-        if let Some(old) = self.rows.remove(key) {
-            self.subtract(key.len(), old.as_ref());
-        }
-    }
-
-    /// Puts the changes of `newer` over its own.
-    pub fn absorb(&mut self, newer: Overlay) {
-        if self.rows.is_empty() {
-            *self = newer;
-            return;
-        }
-        for (key, value) in newer.rows {
+    /// Puts the changes of `newer` over its own. It says nothing any more about those that are `needless`.
+    pub fn absorb(&mut self, newer: Overlay, needless: &[bool]) {
+        for ((key, value), needless) in newer.rows.into_iter().zip(needless) {
             let key_bytes = key.len();
-            self.add(key_bytes, value.as_ref());
-            if let Some(old) = self.rows.insert(key, value) {
+            let old = if *needless {
+                self.rows.remove(&key)
+            } else {
+                self.add(key_bytes, value.as_ref());
+                self.rows.insert(key, value)
+            };
+            if let Some(old) = old {
                 self.subtract(key_bytes, old.as_ref());
             }
         }

@@ -368,7 +368,7 @@ fn an_overlay_costs_what_it_holds() {
     assert_eq!(overlay.cost(), before - 1000);
     let mut newer = Overlay::default();
     newer.set(b"b", Some(Value::Inline(Bytes::from(vec![0; 500]))));
-    overlay.absorb(newer);
+    overlay.absorb(newer, &[false]);
     assert_eq!(overlay.cost(), before - 500);
     assert!(!overlay.is_empty());
 }

@@ -42,6 +42,8 @@ pub struct StateWriter<'a> {
     mine: Overlay,
     /// Of what is committed and the entry's changes; if it leaves nothing, they are forgotten with it.
     gaps: RefCell<Gaps>,
+    /// The last row that was read, until the next write. A transaction reads a key to check it, then again.
+    last_read: RefCell<Option<(Key, Option<Bytes>)>>,
     // Dropped in this order: a read transaction never outlives the hold on the levels.
     disk: Disk<'a>,
     levels: RwLockUpgradableReadGuard<'a, Levels>,
@@ -52,7 +54,15 @@ impl<'a> StateWriter<'a> {
         let levels = state.core.levels.upgradable_read();
         let disk = Disk::new(&state.core, &levels);
         let gaps = RefCell::new(std::mem::take(&mut *state.core.gaps.lock()));
-        StateWriter { state, entry, mine: Overlay::default(), gaps, disk, levels }
+        StateWriter {
+            state,
+            entry,
+            mine: Overlay::default(),
+            gaps,
+            last_read: RefCell::default(),
+            disk,
+            levels,
+        }
     }
 
     /// Applies the commands of an entry. The machine is generic, and this is the one place where it is
@@ -71,7 +81,7 @@ impl<'a> StateWriter<'a> {
     /// Why the state stopped, or [`Error::Misuse`] for an entry that is not newer than the last; nothing was
     /// published.
     pub fn commit(self, applied: LogId, membership: Option<Bytes>) -> Result<(), Error> {
-        let StateWriter { state, mut mine, gaps, disk, levels, .. } = self;
+        let StateWriter { state, mine, gaps, disk, levels, .. } = self;
         state.core.check()?;
         if levels.applied.last.is_some_and(|last| applied.index <= last.index) {
             let what = format!("entry {applied:?} was applied out of order, after {:?}", levels.applied.last);
@@ -83,11 +93,7 @@ impl<'a> StateWriter<'a> {
         drop(disk);
         let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
-        for key in hides_nothing {
-            mine.forget(&key);
-            now.active.forget(&key);
-        }
-        now.active.absorb(mine);
+        now.active.absorb(mine, &hides_nothing);
         *state.core.gaps.lock() = gaps.into_inner();
         now.applied.last = Some(applied);
         if let Some(membership) = membership {
@@ -113,29 +119,33 @@ impl<'a> StateWriter<'a> {
     }
 }
 
-/// The removed keys that no level below the active one has. A tombstone for them would hide nothing, and a
-/// queue's rows come and go so fast that scans would wade through them.
-fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<Key>, Error> {
-    let mut keys = Vec::new();
-    for (key, value) in mine.iter() {
-        if value.is_some() {
-            continue;
+/// For each change, whether it removes a key that no level below the active one has. A tombstone for it would
+/// hide nothing, and a queue's rows come and go so fast that scans would wade through them.
+fn needless(mine: &Overlay, frozen: Option<&Overlay>, disk: &Disk) -> Result<Vec<bool>, Error> {
+    // Most removed rows never reached the disk. One search rules out all of them up to the next stored key.
+    let mut stored = Some(&[][..]);
+    let mut is_below = |key: &Key| {
+        if let Some(value) = frozen.and_then(|frozen| frozen.get(key)) {
+            return Ok(value.is_some());
         }
-        let below = match frozen.and_then(|frozen| frozen.get(key)) {
-            Some(value) => value.is_some(),
-            None => merge::on_disk(disk, key)?,
-        };
-        if !below {
-            keys.push(key.clone());
+        if stored.is_some_and(|stored| *stored < **key) {
+            stored = merge::next_on_disk(disk, key)?;
         }
-    }
-    Ok(keys)
+        Ok::<_, Error>(stored == Some(&key[..]))
+    };
+    mine.iter().map(|(key, value)| Ok(value.is_none() && !is_below(key)?)).collect()
 }
 
 impl Read for StateWriter<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         touched(1, key.len());
-        Ok(self.with(|overlays| merge::get(overlays, &self.disk, key))?)
+        let mut last = self.last_read.borrow_mut();
+        if let Some((_, value)) = last.as_ref().filter(|(last, _)| **last == *key) {
+            return Ok(value.clone());
+        }
+        let value = self.with(|overlays| merge::get(overlays, &self.disk, key))?;
+        *last = Some((Key::new(key), value.clone()));
+        Ok(value)
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
@@ -173,6 +183,7 @@ impl Store for StateWriter<'_> {
         }
         touched(1, key.len() + value.len());
         self.gaps.borrow_mut().end_at(key);
+        self.last_read.take();
         let place = self.entry.as_ref().and_then(|entry| entry.place(key, &value));
         self.mine.set(key, Some(place.map_or(Value::Inline(value), Value::InLog)));
         Ok(())
@@ -181,6 +192,7 @@ impl Store for StateWriter<'_> {
     fn delete(&mut self, key: &[u8]) -> Result<(), StoreError> {
         touched(1, key.len());
         if !key.is_empty() && key.len() <= KEY_BYTES_MAX {
+            self.last_read.take();
             self.mine.set(key, None);
         }
         Ok(())

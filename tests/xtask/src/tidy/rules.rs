@@ -210,13 +210,14 @@ fn only_the_translators_see_both_sides_of_the_wire() {
                 "node/storage/src/map.rs",
                 // One system call that takes no pointer, by the name that a simulation answers.
                 "node/storage/src/preallocate.rs",
+                "node/cli/src/allocator.rs",
                 // System calls, and the symbols that answer them in the system's place.
                 "sim/src/interpose/",
                 "sim/src/disk/mod.rs",
                 "sim/src/disk/medium.rs",
             ],
         ),
-        "only node/storage/src/map.rs may be unsafe, where LMDB's map is opened, and preallocate.rs beside it",
+        "unsafe code is limited to LMDB's map, preallocation, the allocator and the simulator",
     );
 }
 

@@ -1,0 +1,26 @@
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use crate::fake::pipes::in_memory;
+
+/// The sizes of the requests that 20 concurrent transactions arrive in.
+async fn requests(no_commit_stream: bool) -> Vec<usize> {
+    let ([fake], client) = in_memory(Duration::from_secs(10));
+    fake.state.lock().no_commit_stream = no_commit_stream;
+    let commits = (0..20).map(|key| client.transaction().put(&key.to_string(), "").commit());
+    for (key, done) in (0..).zip(join_all(commits).await) {
+        assert_eq!(done.unwrap().versions, [key]);
+    }
+    fake.state.lock().commits.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_transactions_share_a_request() {
+    assert_eq!(requests(false).await, [20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_server_gets_a_call_for_each_transaction() {
+    assert_eq!(requests(true).await, [1; 20]);
+}
