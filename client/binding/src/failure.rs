@@ -1,0 +1,56 @@
+//! Errors as JSON. Each client has one error class per `reason`.
+
+use quorate_client::{Error, Reason, Unmet};
+use serde_json::{Map, Value, json};
+
+use crate::wire::{Big, Reply};
+
+pub(crate) fn reply(error: &Error) -> Reply {
+    Reply { is_ok: false, ..Reply::of(&describe(error)) }
+}
+
+pub(crate) fn describe(error: &Error) -> Value {
+    let details = error.details().into_iter().flat_map(|details| details.iter());
+    let details: Map<_, _> = details.map(|(name, value)| (name.to_owned(), value.into())).collect();
+    let (cause, unmet) = match error {
+        Error::Unknown { cause } | Error::Behind { cause } => (Some(describe(cause)), None),
+        Error::Refused(refusal) => (None, refusal.unmet.map(unmet)),
+        _ => (None, None),
+    };
+    json!({
+        "reason": reason(error),
+        "message": error.to_string(),
+        "action": error.action(),
+        "retryable": error.retryable(),
+        "details": details,
+        "unmet": unmet,
+        "cause": cause,
+    })
+}
+
+/// The server's reason, or one of the client's own.
+fn reason(error: &Error) -> &str {
+    match error {
+        Error::Refused(refusal) if refusal.reason != Reason::Unknown => refusal.reason.as_str(),
+        Error::Refused(_) | Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
+        Error::Config(_) => "CONFIG",
+        Error::NoLeader { .. } => "NO_LEADER",
+        Error::OutOfTime { .. } => "TIMEOUT",
+        Error::StaleLease { .. } => "STALE_LEASE",
+        Error::Behind { .. } => "EARLIER_REJECTED",
+        Error::Lost { .. } => "MESSAGES_LOST",
+        Error::Encode(_) => "ENCODE",
+        Error::Decode { .. } | Error::WrongType { .. } => "DECODE",
+        Error::Closed(_) => "CLOSED",
+        _ => "PROTOCOL",
+    }
+}
+
+fn unmet(unmet: Unmet) -> Value {
+    let (kind, index, found) = match unmet {
+        Unmet::Require { nth, found } => ("requirement", nth, found),
+        Unmet::Lease { nth, position } => ("lease", nth, position),
+        Unmet::Parked { nth, position } => ("parked", nth, position),
+    };
+    json!({ "kind": kind, "index": index, "found": Big(found) })
+}

@@ -1,0 +1,78 @@
+//! The operations. Each takes its arguments as one JSON value.
+
+mod admin;
+mod consumer;
+mod kv;
+mod producer;
+mod transaction;
+mod worker;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use quorate_client::{Client, Error};
+
+use crate::handles::Handles;
+use crate::logs::Logs;
+use crate::wire::{Reply, parse};
+
+type Answer = Result<Reply, Error>;
+
+pub(crate) struct State {
+    client: Client,
+    logs: Logs,
+    producers: Handles<producer::Open>,
+    consumers: Handles<consumer::Open>,
+    workers: Handles<worker::Open>,
+}
+
+impl State {
+    pub(crate) fn new(client: Client, logs: Logs) -> Self {
+        let (producers, consumers) = (Handles::new("producer"), Handles::new("consumer"));
+        Self { client, logs, producers, consumers, workers: Handles::new("worker") }
+    }
+
+    pub(crate) fn clear(&self) {
+        self.producers.clear();
+        self.consumers.clear();
+        self.workers.clear();
+    }
+}
+
+pub(crate) fn start(
+    state: Arc<State>,
+    op: &str,
+    json: &str,
+    data: Bytes,
+) -> Result<BoxFuture<'static, Answer>, Error> {
+    let now = |answer: Answer| std::future::ready(answer).boxed();
+    Ok(match op {
+        "producer.open" => producer::open(state, parse(json)?).boxed(),
+        "producer.publish" => producer::publish(state, parse(json)?, data).boxed(),
+        "producer.close" => producer::close(state, parse(json)?).boxed(),
+        "consumer.open" => consumer::open(state, parse(json)?).boxed(),
+        "consumer.take" => now(consumer::take(&state, parse(json)?)),
+        "consumer.wait" => consumer::wait(state, parse(json)?).boxed(),
+        "consumer.settle" => consumer::settle(state, parse(json)?).boxed(),
+        "consumer.settle_later" => consumer::settle_later(state, parse(json)?).boxed(),
+        "consumer.extend" => consumer::extend(state, parse(json)?).boxed(),
+        "consumer.flush" => consumer::flush(state, parse(json)?).boxed(),
+        "consumer.close" => consumer::close(state, parse(json)?).boxed(),
+        "worker.run" => worker::run(state, parse(json)?).boxed(),
+        "worker.take" => now(worker::take(&state, parse(json)?)),
+        "worker.wait" => worker::wait(state, parse(json)?).boxed(),
+        "worker.finish" => now(worker::finish(&state, parse(json)?, &data)),
+        "worker.stop" => now(Ok(worker::stop(&state, parse(json)?))),
+        "commit" => transaction::commit(state, parse(json)?, data).boxed(),
+        "request" => transaction::request(state, parse(json)?, data).boxed(),
+        "kv" => kv::read(state, parse(json)?).boxed(),
+        "admin" => admin::run(state, parse(json)?, data).boxed(),
+        _ => return Err(Error::Config(format!("unknown operation {op:?}"))),
+    })
+}
+
+fn nothing((): ()) -> Reply {
+    Reply::of(&())
+}

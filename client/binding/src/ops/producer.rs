@@ -1,0 +1,81 @@
+//! Producers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_client::{Error, Producer};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::{Answer, State, nothing};
+use crate::failure;
+use crate::wire::{Big, ContentType, Millis, Outgoing, Reply, With as _};
+
+/// The lock is fair, so calls that wait for the window keep their order.
+pub(super) type Open = Mutex<Option<Producer<Bytes, ContentType>>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Options {
+    id: u64,
+    queue: String,
+    content_type: ContentType,
+    session: Option<String>,
+    ttl_ms: Option<Millis>,
+    window: Option<u32>,
+    linger_ms: Option<Millis>,
+}
+
+pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
+    let builder = state.client.queue_with(options.queue, options.content_type).producer();
+    let builder = builder
+        .with(options.session, |builder, name| builder.session(name))
+        .with(options.ttl_ms, |builder, ttl| builder.ttl(ttl.0))
+        .with(options.window, |builder, window| builder.window(window))
+        .with(options.linger_ms, |builder, linger| builder.linger(linger.0));
+    let producer = builder.open().await?;
+    let reply = Reply::of(&json!({ "session": producer.session(), "last_seq": Big(producer.last_seq()) }));
+    state.producers.insert(options.id, Mutex::new(Some(producer)));
+    Ok(reply)
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Published {
+    /// The first position, how many consecutive messages, and whether they are duplicates.
+    Stored(Big, u64, bool),
+    /// The error of one message.
+    Failed(Value),
+}
+
+/// Replies once every message has a result. The host bounds how many calls are in flight.
+pub(super) async fn publish(state: Arc<State>, (id, messages): (u64, Vec<Outgoing>), data: Bytes) -> Answer {
+    let (open, mut sent) = (state.producers.get(id)?, Vec::with_capacity(messages.len()));
+    let producer = open.lock().await;
+    for message in messages {
+        let producer = producer.as_ref().ok_or(Error::Closed("producer"))?;
+        sent.push(async { producer.send(message.message(&data)?).await }.await);
+    }
+    drop((producer, data));
+    let mut results = Vec::new();
+    for pending in sent {
+        match (async { pending?.await }.await, results.last_mut()) {
+            (Ok(receipt), Some(Published::Stored(first, count, duplicate)))
+                if (first.0 + *count, *duplicate) == (receipt.position, receipt.duplicate) =>
+            {
+                *count += 1
+            }
+            (Ok(receipt), _) => results.push(Published::Stored(Big(receipt.position), 1, receipt.duplicate)),
+            (Err(error), _) => results.push(Published::Failed(failure::describe(&error))),
+        }
+    }
+    Ok(Reply::of(&results))
+}
+
+/// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by name.
+pub(super) async fn close(state: Arc<State>, (id, keep): (u64, bool)) -> Answer {
+    let Some(open) = state.producers.remove(id) else { return Ok(nothing(())) };
+    let producer = open.lock().await.take().ok_or(Error::Closed("producer"))?;
+    if keep { producer.flush().await } else { producer.close().await }.map(nothing)
+}

@@ -1,0 +1,161 @@
+//! Transactions, which the host sends as a list of steps, and requests.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_client::{Delivery, Error, Transaction, Which};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::consumer::Lease;
+use super::{Answer, State};
+use crate::wire::{Big, Blob, ContentType, Millis, Outgoing, Reply, duration};
+
+/// A message that the application holds.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Held {
+    /// A consumer and its lease.
+    Delivery(u64, Lease),
+    /// A worker, the number of its job, and the position.
+    Job(u64, u64, Big),
+}
+
+impl Held {
+    fn add(
+        self,
+        state: &State,
+        add: impl FnOnce(&Delivery<Bytes>) -> Transaction,
+    ) -> Result<Transaction, Error> {
+        match self {
+            Self::Delivery(consumer, lease) => state.consumers.get(consumer)?.with_delivery(lease, add),
+            Self::Job(worker, number, Big(position)) => state
+                .workers
+                .get(worker)?
+                .job(number)
+                .map(|job| add(&job))
+                .ok_or(Error::StaleLease { position }),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Step {
+    Ack(Held),
+    /// Acknowledges too.
+    Reply {
+        to: Held,
+        json: String,
+    },
+    /// With an empty queue name, the message is routed by its subject.
+    Publish {
+        queue: String,
+        content_type: ContentType,
+        message: Outgoing,
+    },
+    Put {
+        key: String,
+        value: Blob,
+        ttl_ms: Option<Millis>,
+    },
+    Delete {
+        key: String,
+    },
+    Cancel {
+        queue: String,
+        message: Named,
+        if_delayed: bool,
+    },
+    /// Version 0 requires the key to be absent.
+    RequireVersion {
+        key: String,
+        version: Big,
+    },
+    RequireTail {
+        queue: String,
+        position: Big,
+    },
+    RequireLengthBelow {
+        queue: String,
+        subscription: String,
+        length: u64,
+    },
+    RequireHeld(Held),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Named {
+    Position(Big),
+    Id(String),
+}
+
+pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Transaction, Error> {
+    steps.into_iter().try_fold(state.client.transaction(), |tx, step| {
+        Ok(match step {
+            Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
+            Step::Reply { to, json } => {
+                let answer = RawValue::from_string(json).map_err(|error| Error::Encode(error.to_string()))?;
+                to.add(state, |delivery| tx.reply(delivery, &answer))?
+            }
+            Step::Publish { queue, content_type, message } => {
+                tx.publish(&state.client.queue_with::<Bytes, _>(queue, content_type), message.message(data)?)
+            }
+            Step::Put { key, value, ttl_ms } => tx.put_for(&key, value.bytes(data)?, duration(ttl_ms)),
+            Step::Delete { key } => tx.delete(&key),
+            Step::Cancel { queue, message, if_delayed } => {
+                let which = match message {
+                    Named::Position(position) => Which::At(position.0),
+                    Named::Id(id) => Which::Id(id),
+                };
+                if if_delayed { tx.cancel_if_delayed(&queue, which) } else { tx.cancel(&queue, which) }
+            }
+            Step::RequireVersion { key, version } => tx.require_version(&key, version.0),
+            Step::RequireTail { queue, position } => tx.require_tail(&queue, position.0),
+            Step::RequireLengthBelow { queue, subscription, length } => {
+                tx.require_length_below(&queue, &subscription, length)
+            }
+            Step::RequireHeld(held) => held.add(state, |delivery| tx.require_held(delivery))?,
+        })
+    })
+}
+
+pub(super) async fn commit(state: Arc<State>, steps: Vec<Step>, data: Bytes) -> Answer {
+    let acked = |step: &Step| match *step {
+        Step::Ack(Held::Delivery(id, lease)) | Step::Reply { to: Held::Delivery(id, lease), .. } => {
+            Some((state.consumers.get(id).ok()?, lease))
+        }
+        _ => None,
+    };
+    let acked: Vec<_> = steps.iter().filter_map(acked).collect();
+    let done = build(&state, steps, &data)?.commit().await?;
+    for (consumer, lease) in acked {
+        consumer.forget(lease);
+    }
+    let published = done.published.iter().flat_map(|placed| {
+        let receipts = placed.receipts.iter();
+        receipts.map(
+            |it| json!({ "queue": placed.queue, "position": Big(it.position), "duplicate": it.duplicate }),
+        )
+    });
+    let versions: Vec<_> = done.versions.iter().copied().map(Big).collect();
+    Ok(Reply::of(&json!({ "published": published.collect::<Value>(), "versions": versions })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Request {
+    queue: String,
+    content_type: ContentType,
+    message: Outgoing,
+    timeout_ms: Millis,
+}
+
+/// The buffer of the reply is the answer, in JSON.
+pub(super) async fn request(state: Arc<State>, request: Request, data: Bytes) -> Answer {
+    let queue = state.client.queue_with::<Bytes, _>(request.queue, request.content_type);
+    let answer = queue.request_bytes(request.message.message(&data)?, request.timeout_ms.0).await?;
+    Ok(Reply::with(&(), answer.into()))
+}

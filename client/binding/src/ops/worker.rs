@@ -1,0 +1,170 @@
+//! Workers. The Rust worker keeps the leases and the order; its handler passes each job to the host.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_client::{Handled, Job};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::transaction::{self, Step};
+use super::{Answer, State, nothing};
+use crate::wire::{Incoming, Millis, Reply, Settlement, With as _};
+
+#[derive(Default)]
+pub(super) struct Open {
+    jobs: Mutex<Jobs>,
+    changed: Notify,
+    stop: CancellationToken,
+}
+
+#[derive(Default)]
+struct Jobs {
+    /// By numbers that count from 1. The concurrency bounds them.
+    running: BTreeMap<u64, (Job<Bytes>, oneshot::Sender<Handled>)>,
+    last: u64,
+    /// The host has taken the jobs up to this one.
+    taken: u64,
+    cancelled: Vec<u64>,
+}
+
+/// Tells the host if the worker drops a handler: its lease is lost, or its time is up.
+struct Running(Arc<Open>, u64);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut jobs = self.0.jobs.lock();
+        if jobs.running.remove(&self.1).is_some() && self.1 <= jobs.taken {
+            jobs.cancelled.push(self.1);
+            self.0.changed.notify_one();
+        }
+    }
+}
+
+impl Open {
+    pub(super) fn job(&self, number: u64) -> Option<Job<Bytes>> {
+        self.jobs.lock().running.get(&number).map(|(job, _)| job.clone())
+    }
+
+    async fn handle(self: Arc<Self>, job: Job<Bytes>) -> Handled {
+        let (finish, finished) = oneshot::channel();
+        let _running = {
+            let mut jobs = self.jobs.lock();
+            jobs.last += 1;
+            let number = jobs.last;
+            jobs.running.insert(number, (job, finish));
+            Running(self.clone(), number)
+        };
+        self.changed.notify_one();
+        finished.await.unwrap_or_else(|_| Handled::Fail("the handler gave no result".into()))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Options {
+    id: u64,
+    queue: String,
+    subscription: Option<String>,
+    concurrency: Option<usize>,
+    prefetch: Option<u32>,
+    grace_ms: Option<Millis>,
+    timeout_ms: Option<Millis>,
+    rate_limit: Option<u32>,
+    session_timeout_ms: Option<Millis>,
+    name: Option<String>,
+}
+
+/// Removes the handle, also if the call is aborted.
+struct Registered<'a>(&'a State, u64);
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        if let Some(open) = self.0.workers.remove(self.1) {
+            open.changed.notify_one();
+        }
+    }
+}
+
+/// Runs until it is stopped or fails. From then on `take` fails with `CLOSED`, and all jobs are cancelled.
+pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
+    let open = Arc::new(Open::default());
+    state.workers.insert(options.id, open.clone());
+    let _registered = Registered(&state, options.id);
+    let worker = state.client.raw_queue(options.queue).worker();
+    let worker = worker
+        .with(options.subscription, |worker, name| worker.subscription(name))
+        .with(options.concurrency, |worker, handlers| worker.concurrency(handlers))
+        .with(options.prefetch, |worker, messages| worker.prefetch(messages))
+        .with(options.grace_ms, |worker, grace| worker.grace(grace.0))
+        .with(options.timeout_ms, |worker, timeout| worker.timeout(timeout.0))
+        .with(options.rate_limit, |worker, rate| worker.rate_limit(rate))
+        .with(options.session_timeout_ms, |worker, timeout| worker.session_timeout(timeout.0))
+        .with(options.name, |worker, name| worker.name(name));
+    worker.run_until(open.stop.cancelled(), |job| open.clone().handle(job)).await.map(nothing)
+}
+
+#[derive(Serialize)]
+struct Events<'a> {
+    cancelled: Vec<u64>,
+    jobs: Vec<(u64, Incoming<'a>)>,
+    warnings: Vec<String>,
+}
+
+/// What has happened since the last call.
+pub(super) fn take(state: &State, id: u64) -> Answer {
+    let open = state.workers.get(id)?;
+    let (all, mut data) = (&mut *open.jobs.lock(), Vec::new());
+    let new = all.running.range(std::mem::replace(&mut all.taken, all.last) + 1..);
+    let jobs = new.map(|(number, (job, _))| (*number, Incoming::of(job, &mut data))).collect();
+    let (cancelled, warnings) = (std::mem::take(&mut all.cancelled), state.logs.take().into());
+    Ok(Reply::with(&Events { cancelled, jobs, warnings }, data))
+}
+
+/// Returns when `take` is worth calling again.
+pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
+    let open = state.workers.get(id)?;
+    tokio::select! {
+        biased;
+        () = open.changed.notified() => {}
+        () = state.logs.added() => {}
+    }
+    Ok(nothing(()))
+}
+
+/// What a handler returned. The host logs an exception, and settles with a retry.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Finished {
+    Settle(Settlement),
+    Commit(Vec<Step>),
+    /// The handler met `NO_LEADER` or an unmet requirement. It runs again, which counts no attempt.
+    Again(String),
+}
+
+/// Ignores a job that was cancelled. After an error the job is still running.
+pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished), data: &Bytes) -> Answer {
+    let Some(open) = state.workers.get(id).ok().filter(|open| open.job(number).is_some()) else {
+        return Ok(nothing(()));
+    };
+    let handled = match finished {
+        Finished::Settle(how) => Handled::Settle(how.into()),
+        Finished::Commit(steps) => transaction::build(state, steps, data)?.into(),
+        Finished::Again(reason) => Handled::Again(reason),
+    };
+    if let Some((_, finish)) = open.jobs.lock().running.remove(&number) {
+        let _ = finish.send(handled); // it may just have been cancelled
+    }
+    Ok(nothing(()))
+}
+
+/// Takes no more messages. `run` returns once the handlers have, or after the grace period.
+pub(super) fn stop(state: &State, id: u64) -> Reply {
+    if let Ok(open) = state.workers.get(id) {
+        open.stop.cancel();
+    }
+    nothing(())
+}

@@ -1,0 +1,141 @@
+//! The settings of queues and subscriptions. Whatever is absent has the server's default.
+
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use quorate_client as client;
+use serde::Deserialize;
+
+use crate::wire::{Big, Blob, Millis, duration, headers};
+
+/// Declares the names of a client enum's variants.
+macro_rules! choices {
+    ($name:ident: $($variant:ident),*) => {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        enum $name { $($variant),* }
+
+        impl From<$name> for client::$name {
+            fn from(choice: $name) -> Self {
+                match choice { $($name::$variant => Self::$variant),* }
+            }
+        }
+    };
+}
+
+choices!(DeliveryOrder: None, Key, Total);
+choices!(OnExhausted: Park, ParkKey, Block, Discard);
+choices!(OnFull: Reject, DropOldest);
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Queue {
+    ttl_ms: Option<Millis>,
+    priorities: bool,
+    max_length: Option<u64>,
+    max_bytes: Option<u64>,
+    on_full: Option<OnFull>,
+    retain: Retain,
+    routes: Vec<String>,
+    trace_bytes: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Retain {
+    until_done: bool,
+    age_ms: Option<Millis>,
+    bytes: Option<u64>,
+    count: Option<u64>,
+    latest_per_key: bool,
+}
+
+impl From<Queue> for client::QueueSettings {
+    fn from(queue: Queue) -> Self {
+        let Queue { ttl_ms, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes } = queue;
+        let Retain { until_done, age_ms, bytes, count, latest_per_key } = retain;
+        let retain = client::Retain { until_done, age: duration(age_ms), bytes, count, latest_per_key };
+        let (ttl, on_full) = (duration(ttl_ms), on_full.map(Into::into));
+        Self { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Subscription {
+    order: Option<DeliveryOrder>,
+    lease_ms: Option<Millis>,
+    /// The first and the longest.
+    backoff_ms: Option<(Millis, Millis)>,
+    jitter_percent: Option<u8>,
+    max_attempts: Option<u32>,
+    on_exhausted: Option<OnExhausted>,
+    max_deaths: Option<u32>,
+    per_key_inflight: Option<u32>,
+    auto_ack: bool,
+    max_lag: Option<u64>,
+    on_lag: Option<OnFull>,
+    filter: Option<Filter>,
+    forward: Forward,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Filter {
+    subject: String,
+    headers: Vec<(String, Blob)>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Forward {
+    exhausted: Option<String>,
+    parked: Option<String>,
+    expired: Option<String>,
+    dropped: Option<String>,
+}
+
+impl Subscription {
+    pub(crate) fn settings(self, data: &Bytes) -> Result<client::SubscriptionSettings, client::Error> {
+        let Forward { exhausted, parked, expired, dropped } = self.forward;
+        let filter = |filter: Filter| {
+            headers(filter.headers, data).map(|headers| client::Filter { subject: filter.subject, headers })
+        };
+        Ok(client::SubscriptionSettings {
+            order: self.order.map(Into::into).unwrap_or_default(),
+            lease: duration(self.lease_ms),
+            backoff: self.backoff_ms.map(|(first, longest)| (first.0, longest.0)),
+            jitter_percent: self.jitter_percent,
+            max_attempts: self.max_attempts,
+            on_exhausted: self.on_exhausted.map(Into::into),
+            max_deaths: self.max_deaths,
+            per_key_inflight: self.per_key_inflight,
+            auto_ack: self.auto_ack,
+            max_lag: self.max_lag,
+            on_lag: self.on_lag.map(Into::into),
+            filter: self.filter.map(filter).transpose()?,
+            forward: client::Forward { exhausted, parked, expired, dropped },
+        })
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Start {
+    #[default]
+    Earliest,
+    Latest,
+    Position(Big),
+    TimeMs(Millis),
+}
+
+impl From<Start> for client::Start {
+    fn from(start: Start) -> Self {
+        match start {
+            Start::Earliest => Self::Earliest,
+            Start::Latest => Self::Latest,
+            Start::Position(position) => Self::Position(position.0),
+            Start::TimeMs(since) => Self::Time(UNIX_EPOCH + since.0),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Exposes `quorate_binding` to Python. The engine's thread never takes the interpreter lock, so a busy
+//! handler cannot delay a lease, and the interpreter can exit at any time.
+
+mod call;
+mod process;
+
+use bytes::Bytes;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use quorate_binding::Started;
+
+use call::{Call, Inbox, tuple};
+use process::{Forked, OfProcess};
+
+#[pyclass(frozen, module = "quorate._native")]
+struct Engine(OfProcess<quorate_binding::Engine>);
+
+#[pymethods]
+impl Engine {
+    /// Raises a `ValueError` whose message describes the error in JSON.
+    #[new]
+    fn new(options: &str) -> PyResult<Self> {
+        let engine =
+            quorate_binding::Engine::new(options).map_err(|failed| PyValueError::new_err(failed.json))?;
+        Ok(Self(OfProcess::new(engine)))
+    }
+
+    /// Returns the reply `(ok, json, data)`, or a `Call`. When that is done, `tag` is posted to `inbox`.
+    #[pyo3(signature = (op, arguments, data, inbox=None, tag=0))]
+    fn call<'py>(
+        &self,
+        py: Python<'py>,
+        op: &str,
+        arguments: &str,
+        data: &[u8],
+        inbox: Option<PyRef<'py, Inbox>>,
+        tag: u64,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        match self.0.get()?.call(op, arguments, Bytes::copy_from_slice(data)) {
+            Started::Done(reply) => tuple(py, &reply),
+            Started::Waiting(call) => {
+                Ok(Bound::new(py, Call::spawn(call, inbox.as_deref(), tag)?)?.into_any())
+            }
+        }
+    }
+
+    /// Does nothing in a forked child, whose parent still uses the connections.
+    fn close(&self) {
+        if let Ok(engine) = self.0.get() {
+            engine.close();
+        }
+    }
+}
+
+// The interpreter lock keeps `call` and `close` apart.
+#[pymodule(gil_used = true)]
+fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Engine>()?;
+    module.add_class::<Call>()?;
+    module.add_class::<Inbox>()?;
+    module.add("Forked", module.py().get_type::<Forked>())
+}
