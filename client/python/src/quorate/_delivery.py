@@ -1,0 +1,72 @@
+"""Settles a consumer's messages."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any, TypeVar, overload
+
+from ._codec import T
+from ._message import Received
+from ._wire import millis
+from .errors import SettleError, _from_wire, _partial
+from .options import Duration
+
+
+def raise_failures(failed: list[dict[str, Any]]) -> None:
+    if failed:
+        failures = {int(one["position"]): _from_wire(one["error"]) for one in failed}
+        first = next(iter(failures.values()))
+        raise _partial(SettleError(f"{len(failed)} of the settles failed: {first}"), first, failures=failures)
+
+
+class BaseDelivery(Received[T]):
+    __slots__ = ()
+
+    def ack_nowait(self) -> None:
+        """Acknowledges in the background. The consumer's `flush` and `close` raise a failure."""
+        consumer, row, self._settled = self._source, self._row, True
+        op = consumer._link.post("consumer.settle_later", f'[{consumer._id},["{row[0]}","{row[1]}"],"ack"]')
+        if op.call is None and not op.ok:
+            op.value()
+
+    async def _settle(self, how: object) -> None:
+        self._settled = True
+        failed, _ = await self._source._link.call("consumer.settle", (self._source._id, [self._row[:2]], how))
+        if failed:
+            raise _from_wire(failed[0]["error"])
+
+    async def _extend(self, by: Duration | None) -> None:
+        await self._source._link.call("consumer.extend", (self._source._id, self._row[:2], millis("by", by)))
+
+
+D = TypeVar("D", bound=BaseDelivery[Any])
+
+
+class BaseBatch(Sequence[D]):
+    def __init__(self, deliveries: list[D]) -> None:
+        self._deliveries = deliveries
+
+    def __len__(self) -> int:
+        return len(self._deliveries)
+
+    def __iter__(self) -> Iterator[D]:
+        return iter(self._deliveries)
+
+    @overload
+    def __getitem__(self, index: int) -> D: ...
+    @overload
+    def __getitem__(self, index: slice) -> Sequence[D]: ...
+    def __getitem__(self, index: int | slice) -> D | Sequence[D]:
+        return self._deliveries[index]
+
+    def ack_nowait(self) -> None:
+        """Like `ack`, in the background. The consumer's `flush` and `close` raise a failure."""
+        for delivery in self._deliveries:
+            if not delivery._settled:
+                delivery.ack_nowait()
+
+    async def _ack(self) -> None:
+        consumer = self._deliveries[0]._source
+        leases = [delivery._row[:2] for delivery in self._deliveries if not delivery._settled]
+        for delivery in self._deliveries:
+            delivery._settled = True
+        failed, _ = await consumer._link.call("consumer.settle", (consumer._id, leases, "ack"))
+        raise_failures(failed)

@@ -1,0 +1,225 @@
+"""Makes native calls and waits for them.
+
+The client is written once, as coroutines over a link. A `LoopLink` suspends them. A plain `Link` blocks the
+thread instead, so `block` can run the same coroutines without an event loop.
+"""
+
+import asyncio
+import itertools
+import logging
+import os
+import threading
+import time
+from collections.abc import Coroutine
+from contextlib import AbstractAsyncContextManager
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from . import _native
+from ._codec import T
+from ._wire import dump, seconds
+from .errors import ConfigError, ForkedError, _from_wire
+from .options import Duration
+
+if TYPE_CHECKING:
+    from ._resource import Resource
+
+log = logging.getLogger("quorate")
+next_id = itertools.count(1).__next__
+
+# Other calls go on when their caller is interrupted, and end within the client's timeout.
+CANCELLABLE = {"consumer.flush", "kv", "request", "worker.wait"}
+STEPS_PER_TURN = 64
+
+
+def block(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+def deadline_in(timeout: Duration | None) -> float | None:
+    return None if timeout is None else time.monotonic() + seconds("timeout", timeout)
+
+
+def left(deadline: float | None) -> float | None:
+    return None if deadline is None else max(0.0, deadline - time.monotonic())
+
+
+def _forked() -> ForkedError:
+    return ForkedError(f"a client cannot be used after fork: {ForkedError.action}")
+
+
+class Op:
+    """A native call that has started. Once it is done, `call` is `None` and the reply is set."""
+
+    __slots__ = ("call", "data", "json", "ok", "tag")
+
+    def __init__(self, started: tuple[bool, str, bytes] | _native.Call, tag: int = 0) -> None:
+        self.tag = tag
+        self.call: _native.Call | None = None
+        if isinstance(started, tuple):
+            self.ok, self.json, self.data = started
+        else:
+            self.call = started
+
+    def done(self, timeout: float | None = 0) -> bool:
+        if (call := self.call) is not None:
+            try:
+                reply = call.wait(timeout)
+            except _native.Forked:
+                raise _forked() from None
+            if reply is None:
+                return False
+            self.ok, self.json, self.data = reply
+            self.call = None
+        return True
+
+    def cancel(self) -> None:
+        if (call := self.call) is not None:
+            call.cancel()
+
+    def value(self) -> Any:
+        value = msgspec.json.decode(self.json)
+        if not self.ok:
+            raise _from_wire(value)
+        return value
+
+
+class Link:
+    def __init__(self, engine: _native.Engine) -> None:
+        self.engine = engine
+        self.resources: set[Resource] = set()
+        self.is_closed = False
+        self._pid = os.getpid()
+
+    def is_forked(self) -> bool:
+        return self._pid != os.getpid()
+
+    def check(self) -> None:
+        """Comes before taking a lock, which a thread of the parent may have held at the fork."""
+        if self.is_forked():
+            raise _forked()
+
+    def post(self, op: str, json: str, data: bytes = b"", inbox: _native.Inbox | None = None) -> Op:
+        """Starts a call from any thread. An event loop can wait for it only if it has an inbox."""
+        tag = next_id() if inbox else 0
+        try:
+            return Op(self.engine.call(op, json, data, inbox, tag), tag)
+        except _native.Forked:
+            raise _forked() from None
+
+    def start(self, op: str, arguments: object, data: bytes | bytearray = b"") -> Op:
+        return self.post(op, dump(arguments), bytes(data), self._watched_inbox())
+
+    async def call(self, name: str, arguments: object, data: bytes | bytearray = b"") -> tuple[Any, bytes]:
+        op = self.start(name, arguments, data)
+        try:
+            await self.wait(op)
+        finally:
+            if name in CANCELLABLE:
+                op.cancel()
+        return op.value(), op.data
+
+    async def wait(self, op: Op, deadline: float | None = None) -> bool:
+        return op.done(left(deadline))
+
+    async def cooperate(self) -> None:
+        """Keeps a loop of calls that never wait from starving other tasks."""
+
+    def lock(self) -> AbstractAsyncContextManager[None]:
+        return _ThreadLock(self)
+
+    def close(self) -> None:
+        self.is_closed = True
+        self.resources.clear()
+        self.engine.close()
+        self.detach()
+
+    def detach(self) -> None:
+        """Leaves the event loop, once all calls have been ended."""
+
+    def _watched_inbox(self) -> _native.Inbox | None:
+        return None
+
+
+class _ThreadLock:
+    def __init__(self, link: Link) -> None:
+        # Reentrant, so that Ctrl-C just after `acquire` does not lock the main thread out.
+        self._link, self._lock = link, threading.RLock()
+
+    async def __aenter__(self) -> None:
+        if not self._lock.acquire(blocking=False):
+            self._link.check()
+            self._lock.acquire()
+
+    async def __aexit__(self, *_: object) -> None:
+        self._lock.release()
+
+
+class LoopLink(Link):
+    def __init__(self, engine: _native.Engine) -> None:
+        super().__init__(engine)
+        self._inbox: _native.Inbox | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._waiters: dict[int, list[asyncio.Future[None]]] = {}
+        self._steps = 0
+        self._detached = False
+
+    async def wait(self, op: Op, deadline: float | None = None) -> bool:
+        if op.done():
+            return True
+        if self._watched_inbox():
+            loop, timeout = asyncio.get_running_loop(), left(deadline)
+            woken, waiters = loop.create_future(), self._waiters.setdefault(op.tag, [])
+            waiters.append(woken)
+            timer = None if timeout is None else loop.call_later(timeout, _wake, woken)
+            try:
+                await woken
+            finally:
+                if timer:
+                    timer.cancel()
+                waiters.remove(woken)
+                if not waiters:
+                    del self._waiters[op.tag]
+        # A closed engine is about to end every call.
+        return op.done(None if self._detached else 0)
+
+    async def cooperate(self) -> None:
+        self._steps += 1
+        if self._steps % STEPS_PER_TURN == 0:
+            await asyncio.sleep(0)
+
+    def lock(self) -> AbstractAsyncContextManager[None]:
+        return asyncio.Lock()
+
+    def detach(self) -> None:
+        inbox, self._inbox, self._detached = self._inbox, None, True
+        if inbox and self._loop and not self._loop.is_closed():
+            self._loop.remove_reader(inbox.fileno())
+            self._wake_all(list(self._waiters))
+
+    def _watched_inbox(self) -> _native.Inbox | None:
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop and not self._detached:
+            self.check()
+            if self._loop:
+                raise ConfigError("the client belongs to another event loop; create a client in each loop")
+            inbox = self._inbox = _native.Inbox()
+            loop.add_reader(inbox.fileno(), lambda: self._wake_all(inbox.take()))
+            self._loop = loop
+        return self._inbox
+
+    def _wake_all(self, tags: list[int]) -> None:
+        for tag in tags:
+            for waiter in self._waiters.get(tag, ()):
+                _wake(waiter)
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

@@ -1,0 +1,71 @@
+"""What calls return."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, overload
+
+from ._codec import T, decode, json_codec
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """A message is on the disks of a majority. A `duplicate` had been stored before."""
+
+    queue: str
+    position: int
+    duplicate: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Committed:
+    """The receipts of a transaction's messages, and the versions of its writes."""
+
+    published: Sequence[Receipt]
+    versions: Sequence[int]
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A key of the KV. Every write gives it a greater version."""
+
+    key: str
+    value: bytes
+    version: int
+    expires_at: datetime | None
+
+    @overload
+    def json(self, type: type[T]) -> T: ...
+    @overload
+    def json(self, type: Any = ...) -> Any: ...
+    def json(self, type: Any = Any) -> Any:
+        """Decodes the value."""
+        return decode(json_codec(type), self.value, f"the value of {self.key!r}")
+
+
+@dataclass(frozen=True, slots=True)
+class Redriven:
+    """How many parked messages are deliverable again, and whether the server `continues` with more."""
+
+    messages: int
+    continues: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Stats:
+    """The counters of a subscription. `length` counts its unfinished messages."""
+
+    length: int
+    ready: int
+    leased: int
+    delayed: int
+    retrying: int
+    parked: int
+    bytes: int
+    consumers: int
+    acknowledged: int
+    failed: int
+    expired: int
+    first_position: int
+    last_position: int
+    oldest_age: timedelta

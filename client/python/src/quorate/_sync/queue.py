@@ -1,0 +1,132 @@
+"""Queues and subscriptions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from .. import aio
+from .._codec import T
+from .._job import Handled
+from .._link import block
+from .._message import Message
+from .._results import Receipt, Redriven, Stats
+from .._transaction import BaseQueue
+from ..options import (
+    ConsumerOptions,
+    Duration,
+    MessageOptions,
+    ProducerOptions,
+    QueueOptions,
+    Start,
+    SubscriptionOptions,
+    WorkerOptions,
+)
+from .consumer import Consumer
+from .producer import Producer
+from .worker import Job, Worker
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+R = TypeVar("R")
+
+
+class Subscription:
+    """Gets every message of its queue. Its consumers and workers share them."""
+
+    def __init__(self, core: aio.Subscription) -> None:
+        self._core = core
+
+    @property
+    def name(self) -> str:
+        return self._core.name
+
+    def create(self, *, start: Start = "earliest", **options: Unpack[SubscriptionOptions]) -> bool:
+        """Returns false if it already exists with these settings."""
+        return block(self._core.create(start=start, **options))
+
+    def delete(self) -> None:
+        """Deletes the subscription, unless it is the queue's last."""
+        block(self._core.delete())
+
+    def pause(self) -> None:
+        """Stops deliveries."""
+        block(self._core.pause())
+
+    def resume(self) -> None:
+        """Resumes deliveries."""
+        block(self._core.resume())
+
+    def seek(self, to: Start) -> int:
+        """Replays or skips messages. Returns the new position."""
+        return block(self._core.seek(to))
+
+    def redrive(self) -> Redriven:
+        """Makes the parked messages deliverable again."""
+        return block(self._core.redrive())
+
+    def stats(self) -> Stats:
+        """Returns the current counters."""
+        return block(self._core.stats())
+
+
+class Queue(BaseQueue[T]):
+    """A queue's name and the type of its values."""
+
+    def __init__(self, core: aio.Queue[T]) -> None:
+        self._core = core
+        super().__init__(core.name, core._codec)
+
+    def create(self, **options: Unpack[QueueOptions]) -> bool:
+        """Returns false if it already exists with these settings."""
+        return block(self._core.create(**options))
+
+    def delete(self) -> None:
+        """Deletes the queue with its messages and subscriptions."""
+        block(self._core.delete())
+
+    def purge(self) -> None:
+        """Deletes the messages."""
+        block(self._core.purge())
+
+    def stats(self) -> Stats:
+        """Returns the counters of the subscription `default`."""
+        return block(self._core.stats())
+
+    def subscription(self, name: str = "default") -> Subscription:
+        """Refers to a subscription, without creating it."""
+        return Subscription(self._core.subscription(name))
+
+    def list_subscriptions(self) -> list[str]:
+        """Returns their names."""
+        return block(self._core.list_subscriptions())
+
+    def publish(self, value: T | Message[T], **options: Unpack[MessageOptions]) -> Receipt:
+        """Returns once a majority has the message on disk."""
+        return block(self._core.publish(value, **options))
+
+    def publish_many(self, values: Iterable[T | Message[T]]) -> list[Receipt]:
+        """Publishes in order, not atomically. If some fail, `PublishError` has the result of each."""
+        return block(self._core.publish_many(values))
+
+    @overload
+    def request(self, value: T | Message[T], reply: type[R], *, timeout: Duration = 30) -> R: ...
+    @overload
+    def request(self, value: T | Message[T], reply: Any = ..., *, timeout: Duration = 30) -> Any: ...
+    def request(self, value: T | Message[T], reply: Any = Any, *, timeout: Duration = 30) -> Any:
+        """Publishes, and returns the answer of `job.reply` as the type `reply`."""
+        return block(self._core.request(value, reply, timeout=timeout))
+
+    def producer(self, **options: Unpack[ProducerOptions]) -> Producer[T]:
+        """Opens a producer, to pipeline messages or to resume a named session."""
+        return Producer(block(self._core.producer(**options).__aenter__()))
+
+    def consumer(self, **options: Unpack[ConsumerOptions]) -> Consumer[T]:
+        """Attaches a consumer. Unlike a worker, it does not extend leases by itself."""
+        return Consumer(block(self._core.consumer(**options).__aenter__()))
+
+    def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Callable[[Job[T]], Handled]], Worker]:
+        """Turns a plain or async function into a worker, which is not running yet."""
+        return partial(Worker, self._core._link, self, options)

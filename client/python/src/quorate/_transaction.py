@@ -1,0 +1,140 @@
+"""Builds transactions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic
+
+from ._codec import ANY, BINARY, Codec, Raw, T, encode
+from ._link import Link
+from ._message import Message, Received, outgoing
+from ._results import Committed, Entry, Receipt
+from ._wire import integer, millis, span, text
+from .errors import ConfigError, QuorateError
+from .options import Duration, MessageOptions
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+
+class BaseQueue(Generic[T]):
+    def __init__(self, name: str, codec: Codec[T]) -> None:
+        if not text("a queue's name", name):
+            raise ConfigError("a queue's name must not be empty")
+        self._name, self._codec = name, codec
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    def __repr__(self) -> str:
+        return f"<Queue {self._name!r}>"
+
+
+def _name(queue: BaseQueue[Any]) -> str:
+    if not isinstance(queue, BaseQueue):
+        raise ConfigError(f"expected a queue from client.queue(), not {queue!r}")
+    return queue.name
+
+
+def _codec_of(value: object) -> Codec[Any]:
+    return Raw() if isinstance(value, BINARY) else ANY
+
+
+class BaseTransaction:
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        self._steps: list[object] = []
+        self._data = bytearray()
+        self._acked: list[Received[Any]] = []
+        self._sent = False
+
+    def ack(self, message: Received[Any]) -> Self:
+        """Acknowledges a delivery. The transaction fails if its lease is lost."""
+        self._add(ack=self._held(message))._acked.append(message)
+        return self
+
+    def reply(self, message: Received[Any], value: object) -> Self:
+        """Acknowledges a request, and answers it with JSON of at most 64 KiB."""
+        reply = {"to": self._held(message), "json": encode(ANY, value).decode()}
+        self._add(reply=reply)._acked.append(message)
+        return self
+
+    def publish(self, queue: BaseQueue[T], value: T | Message[T], **options: Unpack[MessageOptions]) -> Self:
+        """Publishes to a queue in the namespace of the transaction's client."""
+        return self._publish(_name(queue), queue._codec, value, options)
+
+    def route(self, value: object, **options: Unpack[MessageOptions]) -> Self:
+        """Publishes bytes or JSON to every queue with a route for the `subject`."""
+        return self._publish("", _codec_of(value), value, options)
+
+    def cancel(self, queue: BaseQueue[Any], message: int | str, *, if_delayed: bool = False) -> Self:
+        """Cancels a delayed message by position or id. If it is due, this fails unless `if_delayed`."""
+        named = {"id": message} if isinstance(message, str) else {"position": str(message)}
+        return self._add(cancel={"queue": _name(queue), "message": named, "if_delayed": if_delayed})
+
+    def put(self, key: str, value: object, *, ttl: Duration | None = None) -> Self:
+        """Writes a key of the KV: bytes as they are, anything else as JSON."""
+        stored = span(encode(_codec_of(value), value), self._data)
+        return self._add(put={"key": text("key", key), "value": stored, "ttl_ms": millis("ttl", ttl)})
+
+    def delete(self, key: str) -> Self:
+        """Deletes a key of the KV."""
+        return self._add(delete={"key": text("key", key)})
+
+    def require_version(self, key: str, version: int) -> Self:
+        """Requires the key to have this version. 0 means absent."""
+        required = {"key": text("key", key), "version": str(integer("version", version))}
+        return self._add(require_version=required)
+
+    def require_absent(self, key: str) -> Self:
+        """Requires that the key does not exist."""
+        return self.require_version(key, 0)
+
+    def require_unchanged(self, key: str, seen: Entry | None) -> Self:
+        """Requires the key to be as `kv.get` returned it."""
+        return self.require_version(key, seen.version if seen else 0)
+
+    def require_tail(self, queue: BaseQueue[Any], position: int) -> Self:
+        """Requires the last message published to have this position. 0 means that there was none."""
+        return self._add(require_tail={"queue": _name(queue), "position": str(integer("position", position))})
+
+    def require_length_below(
+        self, queue: BaseQueue[Any], length: int, *, subscription: str = "default"
+    ) -> Self:
+        """Requires fewer than `length` unfinished messages."""
+        required = {"queue": _name(queue), "subscription": subscription, "length": integer("length", length)}
+        return self._add(require_length_below=required)
+
+    def require_held(self, message: Received[Any]) -> Self:
+        """Requires the lease of a delivery or job to be valid, without settling it."""
+        return self._add(require_held=self._held(message))
+
+    def _publish(self, queue: str, codec: Codec[Any], value: object, options: MessageOptions) -> Self:
+        message = outgoing(codec, value, options, self._data)
+        return self._add(publish={"queue": queue, "content_type": codec.content_type, "message": message})
+
+    def _held(self, message: Received[Any]) -> object:
+        if not isinstance(message, Received) or message._source._link is not self._link:
+            raise ConfigError(f"expected a delivery or job of the transaction's client, not {message!r}")
+        return message._held()
+
+    def _add(self, **step: object) -> Self:
+        self._unsent().append(step)
+        return self
+
+    def _unsent(self) -> list[object]:
+        if self._sent:
+            raise ConfigError("the transaction has already been sent; start a new one")
+        return self._steps
+
+    async def _commit(self) -> Committed:
+        steps, self._sent = self._unsent(), True
+        try:
+            done, _ = await self._link.call("commit", steps, self._data)
+        except QuorateError as error:
+            self._sent = not error.retryable
+            raise
+        for message in self._acked:
+            message._settled = True
+        published = [Receipt(it["queue"], int(it["position"]), it["duplicate"]) for it in done["published"]]
+        return Committed(published, [int(version) for version in done["versions"]])

@@ -1,0 +1,115 @@
+"""Checks arguments, and converts them to what the native module takes."""
+
+import difflib
+import functools
+import os
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Any, get_args, is_typeddict
+
+import msgspec
+
+from ._codec import BINARY
+from .errors import ConfigError
+from .options import Duration, Start
+
+SECONDS_MAX = 1000 * 365 * 86_400
+PRIORITY_MAX = 9
+
+_members = functools.cache(get_args)
+
+
+def seconds(name: str, value: Duration) -> float:
+    number = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(number, bool) or not isinstance(number, int | float) or not 0 <= number <= SECONDS_MAX:
+        raise ConfigError(f"{name} must be seconds or a timedelta, from 0 to 1000 years, not {value!r}")
+    return float(number)
+
+
+def millis(name: str, value: Duration | None) -> float | None:
+    return None if value is None else seconds(name, value) * 1000
+
+
+def instant(name: str, value: datetime) -> float:
+    if not isinstance(value, datetime) or value.tzinfo is None or not 0 <= value.timestamp() <= SECONDS_MAX:
+        raise ConfigError(f"{name} must be a datetime with a time zone, from 1970 to 2968, not {value!r}")
+    return value.timestamp() * 1000
+
+
+def text(name: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise ConfigError(f"{name} must be str, not {type(value).__name__}")
+    try:
+        return value.encode().decode()  # also turns a subclass into plain str
+    except UnicodeEncodeError:
+        raise ConfigError(f"{name} contains a lone surrogate") from None
+
+
+def integer(name: str, value: int, least: int = 0, most: int = 2**64 - 1) -> int:
+    if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
+        raise ConfigError(f"{name} must be an integer from {least} to {most}, not {value!r}")
+    return int(value)
+
+
+def span(value: bytes | bytearray | memoryview, data: bytearray) -> tuple[int, int]:
+    first = len(data)
+    data += value
+    return first, len(data)
+
+
+def blob(name: str, value: object, data: bytearray) -> tuple[int, int]:
+    return span(bytes(value) if isinstance(value, BINARY) else text(name, value).encode(), data)
+
+
+def start(value: Start) -> object:
+    if isinstance(value, datetime):
+        return {"time_ms": instant("start", value)}
+    return value if isinstance(value, str) else {"position": str(integer("position", value))}
+
+
+def convert(given: Mapping[str, Any], schema: type, data: bytearray) -> dict[str, Any]:
+    """Converts options by the annotations of `schema`. Their bytes are appended to `data`."""
+    hints, wire = schema.__annotations__, {}
+    for name, value in given.items():
+        if name not in hints:
+            known = difflib.get_close_matches(str(name), hints) or hints
+            raise ConfigError(f"unknown option {name!r}; did you mean {' or '.join(known)}?")
+        if value is not None:
+            field, converted = _option(name, value, hints[name], data)
+            wire[field] = converted
+    return wire
+
+
+def _option(name: str, value: Any, hint: Any, data: bytearray) -> tuple[str, Any]:
+    kinds = _members(hint)
+    if bytes in kinds:
+        return name, blob(name, value, data)
+    if str in kinds:
+        return name, text(name, os.fspath(value) if isinstance(value, os.PathLike) else value)
+    if int in kinds:
+        return name, integer(name, value, most=PRIORITY_MAX) if name == "priority" else integer(name, value)
+    if timedelta in kinds:
+        return f"{name}_ms", millis(name, value)
+    if datetime in kinds:
+        return f"{name}_ms", instant(name, value)
+    if name == "backoff":
+        if not isinstance(value, tuple | list) or len(value) != 2:
+            raise ConfigError(f"backoff must be a pair: the first and the longest delay, not {value!r}")
+        return "backoff_ms", [seconds(name, one) * 1000 for one in value]
+    if name == "headers" or is_typeddict(kinds[0]):
+        if not isinstance(value, Mapping):
+            raise ConfigError(f"{name} must be a mapping, not {type(value).__name__}")
+        if name != "headers":
+            return name, convert(value, kinds[0], data)
+        return name, [(text("a header's name", k), blob(f"header {k!r}", v, data)) for k, v in value.items()]
+    try:
+        return name, msgspec.convert(value, hint)
+    except ValueError:
+        raise ConfigError(f"{name} must be {kinds[0]}, not {value!r}") from None
+
+
+def dump(arguments: object) -> str:
+    try:
+        return msgspec.json.encode(arguments).decode()
+    except (TypeError, ValueError) as error:
+        raise ConfigError(f"invalid argument: {error}") from None

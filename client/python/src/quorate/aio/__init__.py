@@ -1,0 +1,23 @@
+"""The client for asyncio. It mirrors `quorate`, which also has the values, outcomes and errors."""
+
+from ._client import Client
+from ._consumer import Batch, Consumer, Delivery
+from ._kv import KV
+from ._producer import Pending, Producer
+from ._queue import Queue, Subscription
+from ._worker import Job, Transaction, Worker
+
+__all__ = [
+    "KV",
+    "Batch",
+    "Client",
+    "Consumer",
+    "Delivery",
+    "Job",
+    "Pending",
+    "Producer",
+    "Queue",
+    "Subscription",
+    "Transaction",
+    "Worker",
+]

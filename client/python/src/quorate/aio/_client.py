@@ -1,0 +1,93 @@
+"""The client."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, overload
+
+from .. import _native
+from .._codec import Codec, T, codec_for
+from .._link import Link, LoopLink
+from .._resource import close_all
+from .._run import Run
+from .._wire import convert, dump
+from .._worker import run_all
+from ..errors import _from_wire
+from ..options import ClientOptions
+from ._kv import KV
+from ._queue import Queue
+from ._shared import SharedProducers
+from ._worker import Transaction, Worker
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+
+class Client:
+    """A client for one event loop. It connects on first use, and follows the leader.
+
+    Without `endpoints`, it reads `QUORATE_ENDPOINT` and the credentials in the environment.
+    """
+
+    _link_type: type[Link] = LoopLink
+
+    def __init__(
+        self, endpoints: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]
+    ) -> None:
+        if isinstance(endpoints, str):
+            endpoints = [endpoint.strip() for endpoint in endpoints.split(",")]
+        settings = dump({"endpoints": endpoints, **convert(options, ClientOptions, bytearray())})
+        try:
+            self._link = self._link_type(_native.Engine(settings))
+        except ValueError as error:
+            raise _from_wire(json.loads(str(error))) from None
+        self._shared = SharedProducers(self._link)
+
+    @overload
+    def queue(self, name: str, type: type[T]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, type: Codec[T]) -> Queue[T]: ...
+    @overload
+    def queue(self, name: str, type: Any = ...) -> Queue[Any]: ...
+    def queue(self, name: str, type: Any = Any) -> Queue[Any]:
+        """Refers to a queue, without creating it. Types other than `bytes` and `str` are sent as JSON."""
+        return Queue(self._link, self._shared, name, codec_for(type))
+
+    async def list_queues(self) -> list[str]:
+        """Returns the names of the namespace's queues."""
+        return list((await self._link.call("admin", ("", "", "list_queues")))[0])
+
+    @property
+    def kv(self) -> KV:
+        return KV(self._link)
+
+    def transaction(self) -> Transaction:
+        """Starts a transaction. Nothing is sent before `commit`."""
+        return Transaction(self._link)
+
+    async def run(self, *workers: Worker) -> None:
+        """Runs workers until Ctrl-C, SIGTERM or the end of one of them, and lets the handlers finish."""
+        await run_all(workers)
+
+    async def close(self) -> None:
+        """Stops workers, flushes producers and detaches consumers."""
+        await self.__aexit__(None, None, None)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if self._link.is_forked():
+            return
+        try:
+            # Workers first, because their handlers may still publish.
+            await close_all([one for one in list(self._link.resources) if isinstance(one, Run)], error)
+        except BaseException as failure:
+            error = failure
+            raise
+        finally:
+            try:
+                await close_all(list(self._link.resources), error)
+            finally:
+                self._link.close()

@@ -1,0 +1,156 @@
+"""Queues and subscriptions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import timedelta
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from .. import _wire
+from .._codec import Codec, T, decode, json_codec
+from .._job import Handled
+from .._link import Link
+from .._message import Message, outgoing
+from .._resource import Opening
+from .._results import Receipt, Redriven, Stats
+from .._transaction import BaseQueue
+from ..options import (
+    ConsumerOptions,
+    Duration,
+    MessageOptions,
+    ProducerOptions,
+    QueueOptions,
+    Start,
+    SubscriptionOptions,
+    WorkerOptions,
+)
+from ._consumer import Consumer
+from ._producer import Producer, listed, receipt, receipts
+from ._shared import SharedProducers
+from ._worker import Job, Worker
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+R = TypeVar("R")
+
+
+class Subscription:
+    """Gets every message of its queue. Its consumers and workers share them."""
+
+    def __init__(self, link: Link, queue: str, name: str) -> None:
+        self._link, self._queue, self._name = link, queue, _wire.text("a subscription's name", name)
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    async def create(self, *, start: Start = "earliest", **options: Unpack[SubscriptionOptions]) -> bool:
+        """Returns false if it already exists with these settings."""
+        data = bytearray()
+        new = {"settings": _wire.convert(options, SubscriptionOptions, data), "start": _wire.start(start)}
+        return bool(await self._admin({"create_subscription": new}, data))
+
+    async def delete(self) -> None:
+        """Deletes the subscription, unless it is the queue's last."""
+        await self._admin("delete_subscription")
+
+    async def pause(self) -> None:
+        """Stops deliveries."""
+        await self._admin("pause")
+
+    async def resume(self) -> None:
+        """Resumes deliveries."""
+        await self._admin("resume")
+
+    async def seek(self, to: Start) -> int:
+        """Replays or skips messages. Returns the new position."""
+        return int(await self._admin({"seek": _wire.start(to)}))
+
+    async def redrive(self) -> Redriven:
+        """Makes the parked messages deliverable again."""
+        return Redriven(**await self._admin("redrive"))
+
+    async def stats(self) -> Stats:
+        """Returns the current counters."""
+        stats = await self._admin("stats")
+        age = timedelta(milliseconds=stats.pop("oldest_age_ms"))
+        return Stats(oldest_age=age, **{name: int(count) for name, count in stats.items()})
+
+    async def _admin(self, action: object, data: bytes | bytearray = b"") -> Any:
+        return (await self._link.call("admin", (self._queue, self._name, action), data))[0]
+
+
+class Queue(BaseQueue[T]):
+    """A queue's name and the type of its values."""
+
+    def __init__(self, link: Link, shared: SharedProducers, name: str, codec: Codec[T]) -> None:
+        super().__init__(name, codec)
+        self._link, self._shared, self._default = link, shared, Subscription(link, name, "")
+
+    async def create(self, **options: Unpack[QueueOptions]) -> bool:
+        """Returns false if it already exists with these settings."""
+        data = bytearray()
+        settings = _wire.convert(options, QueueOptions, data)
+        inherited = [
+            key for key in settings if key.removesuffix("_ms") in SubscriptionOptions.__annotations__
+        ]
+        new = {"subscription": {key: settings.pop(key) for key in inherited}, "settings": settings}
+        return bool(await self._default._admin({"create_queue": new}, data))
+
+    async def delete(self) -> None:
+        """Deletes the queue with its messages and subscriptions."""
+        await self._default._admin("delete_queue")
+
+    async def purge(self) -> None:
+        """Deletes the messages."""
+        await self._default._admin("purge")
+
+    async def stats(self) -> Stats:
+        """Returns the counters of the subscription `default`."""
+        return await self._default.stats()
+
+    def subscription(self, name: str = "default") -> Subscription:
+        """Refers to a subscription, without creating it."""
+        return Subscription(self._link, self._name, name)
+
+    async def list_subscriptions(self) -> list[str]:
+        """Returns their names."""
+        return list(await self._default._admin("list_subscriptions"))
+
+    async def publish(self, value: T | Message[T], **options: Unpack[MessageOptions]) -> Receipt:
+        """Returns once a majority has the message on disk."""
+        return receipt(await self._shared.publish(self._name, self._codec, [value], options))
+
+    async def publish_many(self, values: Iterable[T | Message[T]]) -> list[Receipt]:
+        """Publishes in order, not atomically. If some fail, `PublishError` has the result of each."""
+        return receipts(await self._shared.publish(self._name, self._codec, listed(values), {}))
+
+    @overload
+    async def request(self, value: T | Message[T], reply: type[R], *, timeout: Duration = 30) -> R: ...
+    @overload
+    async def request(self, value: T | Message[T], reply: Any = ..., *, timeout: Duration = 30) -> Any: ...
+    async def request(self, value: T | Message[T], reply: Any = Any, *, timeout: Duration = 30) -> Any:
+        """Publishes, and returns the answer of `job.reply` as the type `reply`."""
+        codec, data = json_codec(reply), bytearray()
+        request = {
+            "queue": self._name,
+            "content_type": self._codec.content_type,
+            "message": outgoing(self._codec, value, {}, data),
+            "timeout_ms": _wire.seconds("timeout", timeout) * 1000,
+        }
+        _, answer = await self._link.call("request", request, data)
+        return decode(codec, answer, "the reply")
+
+    def producer(self, **options: Unpack[ProducerOptions]) -> Opening[Producer[T]]:
+        """Opens a producer, to pipeline messages or to resume a named session."""
+        return Opening(lambda: Producer(self._link, self._name, self._codec, options))
+
+    def consumer(self, **options: Unpack[ConsumerOptions]) -> Opening[Consumer[T]]:
+        """Attaches a consumer. Unlike a worker, it does not extend leases by itself."""
+        return Opening(lambda: Consumer(self._link, self._name, self._codec, options))
+
+    def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Callable[[Job[T]], Handled]], Worker]:
+        """Turns a plain or async function into a worker, which is not running yet."""
+        return partial(Worker, self._link, self, options)

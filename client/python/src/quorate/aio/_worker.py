@@ -1,0 +1,50 @@
+"""Workers, their jobs, and transactions."""
+
+from .._codec import T
+from .._job import BaseJob
+from .._results import Committed
+from .._transaction import BaseTransaction
+from .._worker import BaseWorker, run_all
+
+
+class Transaction(BaseTransaction):
+    """Steps that are applied together or not at all. Each method adds one, and returns the transaction."""
+
+    async def commit(self) -> Committed:
+        """Applies the steps once. `PreconditionFailedError` names a requirement that was not met."""
+        return await self._commit()
+
+
+class Job(BaseJob[T]):
+    """A message in a handler, whose result settles it. Its lease is extended meanwhile."""
+
+    __slots__ = ()
+
+    def transaction(self) -> Transaction:
+        """Starts a transaction. If the handler returns it, it commits with the acknowledgement."""
+        return Transaction(self._source._link)
+
+    def reply(self, value: object) -> Transaction:
+        """Starts a transaction that answers a request, for the handler to return."""
+        return self.transaction().reply(self, value)
+
+
+class Worker(BaseWorker):
+    """Calls a handler for each message. As a context manager, it runs in the background."""
+
+    _job = Job
+
+    async def run(self) -> None:
+        """Runs until `stop`, Ctrl-C or SIGTERM, and lets the handlers finish."""
+        await run_all([self])
+
+    async def stop(self) -> None:
+        """Takes no more messages, and waits for the handlers up to the grace period."""
+        await self._stop()
+
+    async def __aenter__(self) -> "Worker":
+        self.start()
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        await self._stop(error)

@@ -1,0 +1,125 @@
+"""The keyword arguments of the client's calls. An option that is absent or `None` has its default."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from os import PathLike
+from typing import Literal, TypeAlias, TypedDict
+
+Duration: TypeAlias = float | timedelta
+"""A number means seconds."""
+Start: TypeAlias = Literal["earliest", "latest"] | int | datetime
+"""A number is a position."""
+
+
+class ClientOptions(TypedDict, total=False):
+    namespace: str | None
+    timeout: Duration | None
+    """For each call, including the search for a leader."""
+    token: str | None
+    token_file: str | PathLike[str] | None
+    user: str | None
+    password: str | None
+    ca_cert: str | PathLike[str] | None
+    client_cert: str | PathLike[str] | None
+    client_key: str | PathLike[str] | None
+
+
+class MessageOptions(TypedDict, total=False):
+    id: str | None
+    key: str | bytes | None
+    """Messages with the same key stay in order if the subscription has `order="key"`."""
+    subject: str | None
+    headers: Mapping[str, str | bytes] | None
+    delay: Duration | None
+    deliver_at: datetime | None
+    ttl: Duration | None
+    priority: int | None
+    """0 to 9, in a queue with `priorities`."""
+
+
+class ProducerOptions(TypedDict, total=False):
+    session: str | None
+    """Reopening a name fences its last holder, and `last_seq` says how many messages were stored."""
+    ttl: Duration | None
+    """How long the session outlives its process. Default one hour."""
+    window: int | None
+    """The most unconfirmed messages. Default 1024."""
+    linger: Duration | None
+    """How long a message waits for others to share a request. Default 0."""
+
+
+class ConsumerOptions(TypedDict, total=False):
+    subscription: str | None
+    prefetch: int | None
+    """A consumer's limit of unsettled messages (default 256), or how many wait for a worker's handlers."""
+    session_timeout: Duration | None
+    """How long the leases survive a disconnect. Default 10 s."""
+    name: str | None
+
+
+class WorkerOptions(ConsumerOptions, total=False):
+    concurrency: int | None
+    """Default 16."""
+    grace: Duration | None
+    """How long handlers may go on once the worker is stopped. Default 15 s."""
+    timeout: Duration | None
+    """A handler that takes longer is cancelled, and its message retried."""
+    rate_limit: int | None
+    """Handler starts per second."""
+
+
+class Filter(TypedDict, total=False):
+    """Selects the messages of a subscription."""
+
+    subject: str | None
+    headers: Mapping[str, str | bytes] | None
+
+
+class Forward(TypedDict, total=False):
+    """The queues that get the messages that a subscription gives up on."""
+
+    exhausted: str | None
+    parked: str | None
+    expired: str | None
+    dropped: str | None
+
+
+class Retain(TypedDict, total=False):
+    """Keeps messages for replay. Without `until_done`, the limits also drop unread messages."""
+
+    until_done: bool | None
+    age: Duration | None
+    bytes: int | None
+    count: int | None
+    latest_per_key: bool | None
+
+
+class SubscriptionOptions(TypedDict, total=False):
+    order: Literal["none", "key", "total"] | None
+    lease: Duration | None
+    """Default 30 s."""
+    backoff: tuple[Duration, Duration] | None
+    """The first and the longest delay of a retry. Default 1 s and 60 s."""
+    jitter_percent: int | None
+    max_attempts: int | None
+    on_exhausted: Literal["park", "park_key", "block", "discard"] | None
+    max_deaths: int | None
+    per_key_inflight: int | None
+    auto_ack: bool | None
+    max_lag: int | None
+    on_lag: Literal["reject", "drop_oldest"] | None
+    filter: Filter | None
+    forward: Forward | None
+
+
+class QueueOptions(SubscriptionOptions, total=False):
+    """The inherited options apply to the subscription `default`."""
+
+    ttl: Duration | None
+    priorities: bool | None
+    max_length: int | None
+    max_bytes: int | None
+    on_full: Literal["reject", "drop_oldest"] | None
+    retain: Retain | None
+    routes: Sequence[str] | None
+    trace_bytes: int | None
