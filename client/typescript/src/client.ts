@@ -1,0 +1,94 @@
+import { admin } from './admin';
+import * as check from './check';
+import { checkCodec, type Codec, json } from './codec';
+import { Engine } from './engine';
+import { Kv } from './kv';
+import { Queue } from './queue';
+import { SharedProducers } from './shared-producers';
+import { Transaction } from './transaction';
+import { abortable, type CallOptions } from './waiting';
+
+export interface ClientOptions {
+  /**
+   * URLs of nodes, as an array or separated by commas. Default: `QUORATE_ENDPOINT`, or a local `quorate dev`.
+   * The environment supplies credentials and certificates only if this is not set.
+   */
+  endpoints?: string | readonly string[];
+  /** Default: `default`. */
+  namespace?: string;
+  /** Milliseconds that a call may take, including retries and the search for a leader. */
+  timeout?: number;
+  token?: string;
+  /** The path of a token, which is read again when it changes. */
+  tokenFile?: string;
+  user?: string;
+  password?: string;
+  /** The path of a PEM file, as are `clientCert` and `clientKey`. */
+  caCert?: string;
+  clientCert?: string;
+  clientKey?: string;
+  /** Gets the problems that no call reports, such as a handler's exception. Default: `console.warn`. */
+  onWarning?: (message: string, error?: unknown) => void;
+}
+
+const { string } = check;
+const clientOptions = check.shape<ClientOptions>({
+  endpoints: (value, name) =>
+    check.strings(typeof value === 'string' ? value.split(',').map((one) => one.trim()) : value, name),
+  namespace: string,
+  timeout: check.millis,
+  token: string,
+  tokenFile: string,
+  user: string,
+  password: string,
+  caCert: string,
+  clientCert: string,
+  clientKey: string,
+  onWarning: check.callback,
+});
+
+function warnOnConsole(message: string, error?: unknown): void {
+  if (error === undefined) console.warn('quorate:', message);
+  else console.warn('quorate: %s\n%O', message, error);
+}
+
+/** A connection to a cluster. It connects on first use and follows the leader. Share one per process. */
+export class Client implements AsyncDisposable {
+  readonly kv: Kv;
+  readonly #engine: Engine;
+  readonly #producers: SharedProducers;
+  #closing: Promise<void> | undefined;
+
+  constructor(options?: ClientOptions) {
+    this.#engine = new Engine(clientOptions(options), options?.onWarning ?? warnOnConsole);
+    this.#producers = new SharedProducers(this.#engine);
+    this.kv = new Kv(this.#engine);
+  }
+
+  /** Refers to a queue, which need not exist yet. The default codec is `json()`. */
+  queue<T = unknown>(name: string, codec: Codec<T> = json()): Queue<T> {
+    checkCodec(codec, 'codec');
+    return new Queue(this.#producers, check.nonEmpty(name, 'the queue name'), codec);
+  }
+
+  listQueues(options?: CallOptions): Promise<string[]> {
+    return admin(this.#engine)('list_queues', options);
+  }
+
+  transaction(): Transaction {
+    return new Transaction(this.#engine);
+  }
+
+  /**
+   * Stops workers, flushes producers and detaches consumers. Other calls in progress then fail. An abort
+   * closes the client at once, and leaves its sessions to expire.
+   */
+  async close(options?: CallOptions): Promise<void> {
+    const signal = check.signalOf(options);
+    await abortable((this.#closing ??= this.#engine.close()), signal, () => this.#engine.destroy());
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

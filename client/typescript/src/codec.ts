@@ -1,0 +1,108 @@
+import { isUtf8 } from 'node:buffer';
+import { isMap, isPromise, isSet, isUint8Array } from 'node:util/types';
+import * as check from './check';
+import { DecodeError, EncodeError } from './errors';
+import { describe } from './failure';
+
+/** Converts between values and bytes. Its methods throw to reject their input. */
+export interface Codec<T> {
+  /** Sent with each message; empty means unspecified. */
+  readonly contentType: string;
+  /** A string stands for its UTF-8. */
+  encode(value: T): Uint8Array | string;
+  decode(body: Uint8Array): T;
+  /** Whether to decode a message of this type. Default: the codec's own type, or an unspecified one. */
+  accepts?(contentType: string): boolean;
+}
+
+function utf8(body: Uint8Array): string {
+  if (!isUtf8(body)) throw new TypeError('it is not UTF-8');
+  return Buffer.from(body.buffer, body.byteOffset, body.length).toString();
+}
+
+function essence(contentType: string): string {
+  return contentType.split(';', 1)[0]!.trim().toLowerCase();
+}
+
+function rejectLossy(key: string, value: unknown): unknown {
+  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
+  if (isMap(value) || isSet(value) || isPromise(value))
+    throw new TypeError('JSON has no Map, Set or Promise');
+  check.string(key, 'a key');
+  return typeof value === 'string' ? check.string(value, 'text') : value;
+}
+
+/**
+ * JSON, the default codec. `validate` gets each parsed value, and returns it or throws. Without it, `T` is
+ * not checked at run time.
+ */
+export function json<T = unknown>(validate?: (value: unknown) => T): Codec<T> {
+  if (validate !== undefined) check.callback(validate, 'validate');
+  return {
+    contentType: 'application/json',
+    accepts: (type) => type === 'application/json' || /^$|^application\/json$|\+json$/.test(essence(type)),
+    encode(value) {
+      const encoded = JSON.stringify(value) as string | undefined;
+      if (encoded === undefined) throw new TypeError(`JSON has no ${typeof value}`);
+      // A replacer is slow, so it runs only if the output has a trace of what it rejects.
+      return /null|\{\}|\\ud/.test(encoded) ? JSON.stringify(value, rejectLossy) : encoded;
+    },
+    decode(body) {
+      const value: unknown = JSON.parse(utf8(body));
+      return validate ? validate(value) : (value as T);
+    },
+  };
+}
+
+/** Strings, as UTF-8. */
+export const text: Codec<string> = {
+  contentType: 'text/plain; charset=utf-8',
+  encode: (value) => check.string(value, 'it'),
+  decode: utf8,
+};
+
+/** Raw bodies of any content type. */
+export const bytes: Codec<Uint8Array> = {
+  contentType: '',
+  encode: (value) => (isUint8Array(value) ? value : check.expected('it', 'a Uint8Array')),
+  decode: (body) => body,
+};
+
+/** @internal */
+export function checkCodec(value: unknown, name: string): void {
+  const codec = value as Codec<unknown> | null;
+  if (typeof codec?.encode !== 'function' || typeof codec.decode !== 'function') {
+    check.expected(name, 'json(), text, bytes or another Codec');
+  }
+  check.string(codec.contentType, 'contentType');
+}
+
+/** @internal */
+export function encode<T>(codec: Codec<T>, value: T): Uint8Array | string {
+  try {
+    const body = codec.encode(value);
+    return isUint8Array(body) ? body : check.string(body, "a codec's result that is not a Uint8Array");
+  } catch (cause) {
+    throw new EncodeError(`the value cannot be encoded: ${describe(cause)}`, {
+      action: 'fix the value',
+      cause,
+    });
+  }
+}
+
+function accepts<T>(codec: Codec<T>, type: string): boolean {
+  if (codec.accepts) return codec.accepts(type);
+  const own = codec.contentType;
+  return type === own || !type || !own || essence(type) === essence(own);
+}
+
+/** @internal */
+export function decode<T>(codec: Codec<T>, body: Uint8Array, what: string, type?: string): T {
+  try {
+    if (type === undefined || accepts(codec, type)) return codec.decode(body);
+    throw new TypeError(`its content type is "${type}", not "${codec.contentType}"`);
+  } catch (cause) {
+    const action = 'use the codec that it was written with, or read the raw bytes';
+    throw new DecodeError(`${what} cannot be decoded: ${describe(cause)}`, { action, cause });
+  }
+}

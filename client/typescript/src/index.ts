@@ -1,0 +1,37 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+// The public API. It is CommonJS, which Node.js also imports by name, so there is one copy of each class.
+import './dispose';
+
+export { Client, type ClientOptions } from './client';
+export { bytes, type Codec, json, text } from './codec';
+export type { BatchOptions, Consumer, ConsumerOptions } from './consumer';
+export type { Delivery, ExtendOptions } from './delivery';
+export * from './errors';
+export type { Job } from './job';
+export type { Kv, KvEntry, ReadOptions, WaitOptions } from './kv';
+export type { Message, MessageOptions } from './message';
+export { Park, Retry, type RetryOptions, Snooze } from './outcome';
+export { PublishManyError } from './producer';
+export type {
+  Producer,
+  ProducerCloseOptions,
+  ProducerOptions,
+  Publisher,
+  PublishManyOptions,
+  PublishOptions,
+  Receipt,
+} from './producer';
+export type { Queue, RequestOptions } from './queue';
+export type { Filter, Forward, QueueSettings, Retain, Start, SubscriptionSettings } from './settings';
+export type { CreateSubscriptionOptions, Redriven, Stats, Subscription } from './subscription';
+export type {
+  CancelOptions,
+  CodecOptions,
+  Committed,
+  LengthOptions,
+  PutOptions,
+  RouteOptions,
+  Transaction,
+} from './transaction';
+export type { CallOptions } from './waiting';
+export type { Handler, HandlerResult, Worker, WorkerOptions } from './worker';

@@ -1,0 +1,155 @@
+import * as check from './check';
+import { type Codec, decode, encode } from './codec';
+import type { Engine } from './engine';
+import type { Packer, Span } from './packer';
+
+export interface MessageOptions {
+  /** While the queue holds an unfinished message with this id, another is not stored. */
+  id?: string;
+  /** Groups messages for ordering and retention. */
+  key?: string | Uint8Array;
+  /** For routes and filters, such as `orders.eu.created`. */
+  subject?: string;
+  headers?: Readonly<Record<string, string | Uint8Array>>;
+  /** Milliseconds until the message is delivered. */
+  delay?: number;
+  deliverAt?: Date;
+  /** Milliseconds until the message expires, counted from when it is due. */
+  ttl?: number;
+  /** 0 to 9, the highest. The queue must have `priorities`. */
+  priority?: number;
+}
+
+/** @internal */
+export const messageChecks = {
+  id: check.string,
+  key: check.blob,
+  subject: check.string,
+  headers: check.headers,
+  delay: check.millis,
+  deliverAt: check.date,
+  ttl: check.millis,
+  priority: check.integer(0, 9),
+};
+
+const messageOptions = check.shape<MessageOptions>(messageChecks);
+
+/** @internal */
+export function outgoing<T>(
+  packer: Packer,
+  codec: Codec<T>,
+  value: T,
+  options: unknown,
+  shape = messageOptions,
+) {
+  const body = encode(codec, value);
+  const message = shape(options, 'options', packer);
+  message.body = packer.add(body);
+  return message;
+}
+
+/** @internal */
+export type Incoming = [
+  position: string,
+  token: string,
+  attempt: number,
+  publishedAt: number,
+  contentType: string,
+  body: Span,
+  id: string,
+  key: string | Span,
+  subject: string,
+  headers: [string, string | Span][],
+  priority: number,
+];
+
+/** A received message: what a `Delivery` and a `Job` have in common. */
+export abstract class Message<T = unknown> {
+  readonly #fields: Incoming;
+  readonly #data: Uint8Array;
+  /** Cleared once the value is decoded. */
+  #codec: Codec<T> | undefined;
+  #value: T | undefined;
+
+  /** @internal */
+  constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>) {
+    this.#fields = fields;
+    this.#data = data;
+    this.#codec = codec;
+  }
+
+  /** The decoded body. Throws `DecodeError` if the codec rejects it; the message can still be settled. */
+  get value(): T {
+    if (this.#codec) {
+      this.#value = decode(this.#codec, this.body, `message ${this.#fields[0]}`, this.contentType);
+      this.#codec = undefined;
+    }
+    return this.#value as T;
+  }
+
+  get position(): bigint {
+    return BigInt(this.#fields[0]);
+  }
+
+  /** A fencing token: it increases with every lease of the subscription. */
+  get token(): bigint {
+    return BigInt(this.#fields[1]);
+  }
+
+  /** 1, plus one for every failure. */
+  get attempt(): number {
+    return this.#fields[2];
+  }
+
+  get publishedAt(): Date {
+    return new Date(this.#fields[3]);
+  }
+
+  get contentType(): string {
+    return this.#fields[4];
+  }
+
+  get body(): Uint8Array {
+    return this.#data.subarray(...this.#fields[5]);
+  }
+
+  get id(): string | undefined {
+    return this.#fields[6] || undefined;
+  }
+
+  /** A string if it is UTF-8. */
+  get key(): string | Uint8Array | undefined {
+    return this.#blob(this.#fields[7]) || undefined;
+  }
+
+  get subject(): string | undefined {
+    return this.#fields[8] || undefined;
+  }
+
+  /** A value is a string if it is UTF-8. A repeated name has its last value. */
+  get headers(): Readonly<Record<string, string | Uint8Array>> {
+    return Object.fromEntries(this.#fields[9].map(([name, value]) => [name, this.#blob(value)]));
+  }
+
+  get priority(): number {
+    return this.#fields[10];
+  }
+
+  #blob(blob: string | Span): string | Uint8Array {
+    return typeof blob === 'string' ? blob : this.#data.subarray(...blob);
+  }
+
+  /** @internal Its client, and how a transaction refers to it. */
+  abstract held(): [Engine, object];
+
+  /** @internal `console.log` does not show getters. */
+  [Symbol.for('nodejs.util.inspect.custom')](): object {
+    const { position, token, attempt, id, key, subject, headers } = this;
+    const fields = { position, token, attempt, id, key, subject, headers };
+    try {
+      return { value: this.value, ...fields };
+    } catch {
+      return { body: this.body, ...fields };
+    }
+  }
+}

@@ -1,0 +1,121 @@
+// The settings of queues and subscriptions.
+import * as check from './check';
+import type { CallOptions } from './waiting';
+
+/** Durations are in milliseconds. */
+export interface QueueSettings {
+  /** The time to live of messages that have none of their own. */
+  ttl?: number;
+  priorities?: boolean;
+  /** The most unfinished messages in any one subscription. */
+  maxLength?: number;
+  maxBytes?: number;
+  /** What happens at `maxLength` or `maxBytes`. Default `reject`. */
+  onFull?: 'reject' | 'drop_oldest';
+  /** Default: keep a message until every subscription is done with it. */
+  retain?: Retain;
+  /** Subject patterns for `Transaction.route`, such as `orders.>`. */
+  routes?: readonly string[];
+  /** Enables message traces, with this much history. */
+  traceBytes?: number;
+  /** The settings of the `default` subscription. */
+  subscription?: SubscriptionSettings;
+}
+
+/** Without `untilDone`, a limit also drops unread messages. */
+export interface Retain {
+  untilDone?: boolean;
+  age?: number;
+  bytes?: number;
+  count?: number;
+  latestPerKey?: boolean;
+}
+
+/** Durations are in milliseconds. */
+export interface SubscriptionSettings {
+  /** Default `none`. */
+  order?: 'none' | 'key' | 'total';
+  /** Default: 30 seconds. */
+  lease?: number;
+  /** The delay of a retry, which doubles with each failure. Default: 1 to 60 seconds. */
+  backoff?: readonly [first: number, longest: number];
+  /** The largest random reduction of a backoff. Default 20. */
+  jitterPercent?: number;
+  /** Default: unlimited. */
+  maxAttempts?: number;
+  /** What happens after `maxAttempts`. Default `park`. */
+  onExhausted?: 'park' | 'park_key' | 'block' | 'discard';
+  /** A message is also exhausted after so many consumers in a row died holding it. Default 5. */
+  maxDeaths?: number;
+  /** The most leased messages per key, in order `key`. Default 1. */
+  perKeyInflight?: number;
+  /** Acknowledges messages before sending them: at-most-once delivery. */
+  autoAck?: boolean;
+  /** The most unfinished messages. */
+  maxLag?: number;
+  /** What happens at `maxLag`. Default `reject`. */
+  onLag?: 'reject' | 'drop_oldest';
+  filter?: Filter;
+  forward?: Forward;
+}
+
+/** Selects the messages that a subscription delivers. */
+export interface Filter {
+  subject?: string;
+  headers?: Readonly<Record<string, string | Uint8Array>>;
+}
+
+/** The names of dead-letter queues. */
+export interface Forward {
+  exhausted?: string;
+  parked?: string;
+  expired?: string;
+  dropped?: string;
+}
+
+/** A place in a queue: either end, a position, or a time of publication. */
+export type Start = 'earliest' | 'latest' | bigint | Date;
+
+const { boolean, count, millis, oneOf, shape, string, u32 } = check;
+const onFull = oneOf('reject', 'drop_oldest');
+
+/** @internal */
+export function start(value: unknown, name: string): unknown {
+  if (value === 'earliest' || value === 'latest') return value;
+  if (typeof value === 'bigint') return { position: check.big(value, name) };
+  if (typeof value === 'object') return { time_ms: check.date(value, name) };
+  return check.expected(name, '"earliest", "latest", a bigint or a Date');
+}
+
+const subscriptionChecks: Record<keyof SubscriptionSettings, check.Check> = {
+  order: oneOf('none', 'key', 'total'),
+  lease: millis,
+  backoff: check.millisPair,
+  jitterPercent: check.integer(0, 100),
+  maxAttempts: u32,
+  onExhausted: oneOf('park', 'park_key', 'block', 'discard'),
+  maxDeaths: u32,
+  perKeyInflight: u32,
+  autoAck: boolean,
+  maxLag: count,
+  onLag: onFull,
+  filter: shape<Filter>({ subject: string, headers: check.headers }),
+  forward: shape<Forward>({ exhausted: string, parked: string, expired: string, dropped: string }),
+};
+
+/** @internal */
+export const newSubscription = shape({ ...subscriptionChecks, start, signal: check.signal });
+
+/** @internal */
+export const newQueue = shape<QueueSettings & CallOptions>({
+  ttl: millis,
+  priorities: boolean,
+  maxLength: count,
+  maxBytes: count,
+  onFull,
+  retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
+  routes: check.strings,
+  traceBytes: count,
+  subscription: shape(subscriptionChecks),
+  signal: check.signal,
+});

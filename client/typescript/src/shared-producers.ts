@@ -1,0 +1,47 @@
+import type { Engine } from './engine';
+import { ignore } from './failure';
+import { Outbox } from './outbox';
+
+/** Beyond this, idle producers are closed, oldest first. */
+const KEPT_MAX = 256;
+
+/** The producers behind `Queue.publish`: one per queue and content type, opened on first use. */
+export class SharedProducers {
+  readonly #open = new Map<string, Outbox>();
+
+  constructor(readonly engine: Engine) {}
+
+  /** Returns a function that finds the current producer. */
+  of(queue: string, contentType: string): () => Outbox {
+    const key = JSON.stringify([queue, contentType]);
+    return () => {
+      this.engine.sessions.checkOpen();
+      const old = this.#open.get(key);
+      return old && !old.mayHaveFailed ? old : this.#replace(key, { queue, content_type: contentType }, old);
+    };
+  }
+
+  #replace(key: string, options: object, old?: Outbox): Outbox {
+    this.#evict();
+    const outbox = new Outbox(this.engine, this.engine.newId(), false);
+    this.#open.set(key, outbox);
+    old?.close().catch(ignore);
+    // New messages must not overtake those of the old session.
+    Promise.resolve(old?.drain())
+      .then(() => this.engine.call('producer.open', { id: outbox.id, ...options }))
+      .then(
+        () => outbox.opened(),
+        (error) => outbox.opened(undefined, error),
+      );
+    return outbox;
+  }
+
+  #evict(): void {
+    for (const [key, outbox] of this.#open) {
+      if (this.#open.size < KEPT_MAX) return;
+      if (!outbox.isIdle || outbox.isOpening) continue;
+      this.#open.delete(key);
+      outbox.close().catch(ignore);
+    }
+  }
+}

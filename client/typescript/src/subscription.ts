@@ -1,0 +1,97 @@
+import { admin, type Admin } from './admin';
+import * as check from './check';
+import type { Engine } from './engine';
+import { Packer } from './packer';
+import { newSubscription, start as checkStart, type Start, type SubscriptionSettings } from './settings';
+import type { CallOptions } from './waiting';
+
+export interface CreateSubscriptionOptions extends SubscriptionSettings, CallOptions {
+  /** Default `earliest`. */
+  start?: Start;
+}
+
+/** Exact counts of a subscription. */
+export interface Stats {
+  /** Unfinished messages: the sum of the next five. */
+  readonly length: number;
+  readonly ready: number;
+  readonly leased: number;
+  readonly delayed: number;
+  readonly retrying: number;
+  readonly parked: number;
+  readonly bytes: number;
+  readonly consumers: number;
+  readonly acknowledged: number;
+  /** Failed attempts. */
+  readonly failed: number;
+  readonly expired: number;
+  /** Of the oldest unfinished message; `0n` if there is none. */
+  readonly firstPosition: bigint;
+  readonly lastPosition: bigint;
+  /** In milliseconds. */
+  readonly oldestAge: number;
+}
+
+export interface Redriven {
+  readonly messages: number;
+  /** Whether the cluster redrives more in the background. */
+  readonly continues: boolean;
+}
+
+interface StatsReply extends Omit<Stats, 'firstPosition' | 'lastPosition' | 'oldestAge'> {
+  first_position: string;
+  last_position: string;
+  oldest_age_ms: number;
+}
+
+/** An independent reader of a queue, which consumers and workers share. */
+export class Subscription {
+  readonly name: string;
+  readonly #admin: Admin;
+
+  /** @internal */
+  constructor(engine: Engine, queue: string, name: string) {
+    this.name = check.nonEmpty(name, 'the subscription name');
+    this.#admin = admin(engine, queue, name);
+  }
+
+  /** Returns false if it already exists with these settings. */
+  async create(options?: CreateSubscriptionOptions): Promise<boolean> {
+    const packer = new Packer();
+    const { start = 'earliest', ...settings } = newSubscription(options, 'options', packer);
+    return this.#admin(
+      { create_subscription: { settings, start } },
+      { signal: options?.signal },
+      packer.data,
+    );
+  }
+
+  async delete(options?: CallOptions): Promise<void> {
+    await this.#admin('delete_subscription', options);
+  }
+
+  /** Stops deliveries until `resume`. */
+  async pause(options?: CallOptions): Promise<void> {
+    await this.#admin('pause', options);
+  }
+
+  async resume(options?: CallOptions): Promise<void> {
+    await this.#admin('resume', options);
+  }
+
+  /** Skips or replays messages, and returns the new position. */
+  async seek(to: Start, options?: CallOptions): Promise<bigint> {
+    return BigInt(await this.#admin<string>({ seek: checkStart(to, 'to') }, options));
+  }
+
+  /** Delivers the parked messages again. */
+  redrive(options?: CallOptions): Promise<Redriven> {
+    return this.#admin('redrive', options);
+  }
+
+  async stats(options?: CallOptions): Promise<Stats> {
+    const reply = await this.#admin<StatsReply>('stats', options);
+    const { first_position: first, last_position: last, oldest_age_ms: oldestAge, ...counts } = reply;
+    return { ...counts, firstPosition: BigInt(first), lastPosition: BigInt(last), oldestAge };
+  }
+}

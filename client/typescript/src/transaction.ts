@@ -1,0 +1,196 @@
+import * as check from './check';
+import { checkCodec, type Codec, encode, json } from './codec';
+import type { Engine } from './engine';
+import { QuorateError } from './errors';
+import { closed } from './failure';
+import { Message, messageChecks, type MessageOptions, outgoing } from './message';
+import { Packer } from './packer';
+import type { Receipt } from './producer';
+import type { Queue } from './queue';
+import type { CallOptions } from './waiting';
+
+export interface CodecOptions<T> {
+  /** Default: `json()`. */
+  codec?: Codec<T>;
+}
+
+export interface PutOptions<T> extends CodecOptions<T> {
+  /** Milliseconds until the key expires. */
+  ttl?: number;
+}
+
+export interface RouteOptions<T> extends MessageOptions, CodecOptions<T> {
+  subject: string;
+}
+
+export interface CancelOptions {
+  /** Commits even if the message is already due or does not exist. */
+  ifDelayed?: boolean;
+}
+
+export interface LengthOptions {
+  /** Default: `default`. */
+  subscription?: string;
+}
+
+export interface Committed {
+  /** A receipt for each message, and for each queue that a routed message reached. */
+  readonly published: (Receipt & { readonly queue: string })[];
+  /** The new version of each key that was written or deleted, in order. */
+  readonly versions: bigint[];
+}
+
+interface CommitReply {
+  published: { queue: string; position: string; duplicate: boolean }[];
+  versions: string[];
+}
+
+const putOptions = check.shape<PutOptions<unknown>>({ ttl: check.millis, codec: checkCodec });
+const routeOptions = check.shape<RouteOptions<unknown>>({ ...messageChecks, codec: checkCodec });
+const cancelOptions = check.shape<CancelOptions>({ ifDelayed: check.boolean });
+const lengthOptions = check.shape<LengthOptions>({ subscription: check.string });
+
+/** Steps that apply together or not at all. Commit it, or return it from a handler. */
+export class Transaction {
+  readonly #engine: Engine;
+  readonly #steps: object[] = [];
+  readonly #packer = new Packer();
+  #state: 'open' | 'sent' | 'committed' = 'open';
+
+  /** @internal */
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  /** If the transaction is rejected, the message can still be settled. */
+  ack(message: Message): this {
+    return this.#add({ ack: this.#held(message) });
+  }
+
+  /** Acknowledges a request, and answers it with up to 64 KiB of JSON. */
+  reply(message: Message, answer: unknown): this {
+    return this.#add({ reply: { to: this.#held(message), json: encode(json(), answer) } });
+  }
+
+  publish<T, V extends T>(queue: Queue<T>, value: V, options?: MessageOptions): this {
+    const name = this.#name(queue);
+    const message = outgoing(this.#packer, queue.codec, value, options);
+    return this.#add({ publish: { queue: name, content_type: queue.codec.contentType, message } });
+  }
+
+  /** Publishes to every queue with a route that matches the subject. */
+  route<T>(value: T, options: RouteOptions<T>): this {
+    check.nonEmpty(options?.subject, 'subject');
+    const codec = options.codec ?? json();
+    const message = outgoing(this.#packer, codec, value, options, routeOptions);
+    return this.#add({ publish: { queue: '', content_type: codec.contentType, message } });
+  }
+
+  /** Writes a key of the KV. */
+  put<T>(key: string, value: T, options?: PutOptions<T>): this {
+    const step = { key: check.string(key, 'key'), ...putOptions(options) };
+    return this.#add({ put: { ...step, value: this.#packer.add(encode(options?.codec ?? json(), value)) } });
+  }
+
+  /** Deletes a key of the KV. */
+  delete(key: string): this {
+    return this.#add({ delete: { key: check.string(key, 'key') } });
+  }
+
+  /** Removes a delayed message, given its position or its id. */
+  cancel<T>(queue: Queue<T>, which: bigint | string, options?: CancelOptions): this {
+    const message =
+      typeof which === 'string'
+        ? { id: check.string(which, 'id') }
+        : { position: check.big(which, 'position') };
+    return this.#add({
+      cancel: { queue: this.#name(queue), message, if_delayed: false, ...cancelOptions(options) },
+    });
+  }
+
+  /** Version `0n` requires the key to be absent. */
+  requireVersion(key: string, version: bigint): this {
+    return this.#add({
+      require_version: { key: check.string(key, 'key'), version: check.big(version, 'version') },
+    });
+  }
+
+  requireAbsent(key: string): this {
+    return this.requireVersion(key, 0n);
+  }
+
+  /** Requires the key to be as `kv.get` returned it. */
+  requireUnchanged(key: string, seen: { readonly version: bigint } | undefined): this {
+    return this.requireVersion(key, seen === undefined ? 0n : seen?.version);
+  }
+
+  /** Requires the queue's last message to have this position; `0n` if it never had one. */
+  requireTail<T>(queue: Queue<T>, position: bigint): this {
+    return this.#add({
+      require_tail: { queue: this.#name(queue), position: check.big(position, 'position') },
+    });
+  }
+
+  /** Requires a subscription to have fewer unfinished messages than `length`. */
+  requireLengthBelow<T>(queue: Queue<T>, length: number, options?: LengthOptions): this {
+    const of = { queue: this.#name(queue), subscription: '', ...lengthOptions(options) };
+    return this.#add({ require_length_below: { ...of, length: check.count(length, 'length') } });
+  }
+
+  /** Requires the message's lease to be current, without settling it. */
+  requireHeld(message: Message): this {
+    return this.#add({ require_held: this.#held(message) });
+  }
+
+  /** Applies the steps at most once. It can be called again only after a `retryable` error. */
+  async commit(options?: CallOptions): Promise<Committed> {
+    const signal = check.signalOf(options);
+    signal?.throwIfAborted();
+    this.#checkOpen();
+    this.#state = 'sent';
+    try {
+      const { value } = await this.#engine.call<CommitReply>(
+        'commit',
+        this.#steps,
+        this.#packer.data,
+        signal,
+      );
+      this.#state = 'committed';
+      const published = value.published.map((it) => ({ ...it, position: BigInt(it.position) }));
+      return { published, versions: value.versions.map(BigInt) };
+    } catch (error) {
+      if (error instanceof QuorateError && error.retryable && !signal?.aborted) this.#state = 'open';
+      throw error;
+    }
+  }
+
+  /** @internal What is left for a worker to do. */
+  handOver(engine: Engine): [finished: object, data?: Buffer] {
+    if (engine !== this.#engine) check.expected('the transaction', "of the worker's client");
+    if (this.#state === 'committed') return [{ settle: 'ack' }];
+    this.#checkOpen();
+    this.#state = 'sent';
+    return [{ commit: this.#steps }, this.#packer.data];
+  }
+
+  #checkOpen(): void {
+    if (this.#state !== 'open') throw closed('transaction');
+  }
+
+  #add(step: object): this {
+    this.#checkOpen();
+    this.#steps.push(step);
+    return this;
+  }
+
+  #held(message: Message): unknown {
+    const [engine, held] = message instanceof Message ? message.held() : [];
+    return engine === this.#engine ? held : check.expected('message', 'a Delivery or Job of the same client');
+  }
+
+  #name<T>(queue: Queue<T>): string {
+    return queue?.engine === this.#engine
+      ? queue.name
+      : check.expected('queue', 'a Queue of the same client');
+  }
+}
