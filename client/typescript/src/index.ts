@@ -11,7 +11,7 @@ export type { Job } from './job';
 export type { Kv, KvEntry, ReadOptions, WaitOptions } from './kv';
 export type { Message, MessageOptions } from './message';
 export { Park, Retry, type RetryOptions, Snooze } from './outcome';
-export { PublishManyError } from './producer';
+export { PublishError } from './producer';
 export type {
   Producer,
   ProducerCloseOptions,

@@ -30,12 +30,12 @@ export interface ProducerOptions extends CallOptions {
 }
 
 export interface ProducerCloseOptions extends CallOptions {
-  /** Leaves the session on the server, to be resumed. Default: true if it was opened by name. */
+  /** Leaves the session on the server, to be resumed. */
   keepSession?: boolean;
 }
 
 /** Some messages of a `publishMany` failed. The reason and the cause are those of the first. */
-export class PublishManyError extends QuorateError {
+export class PublishError extends QuorateError {
   /** The outcome of each message, in order. */
   readonly results: readonly (Receipt | QuorateError)[];
 
@@ -88,7 +88,7 @@ export abstract class Publisher<T = unknown> {
     return item && options?.signal ? abortable(stored, options.signal, () => outbox.withdraw(item!)) : stored;
   }
 
-  /** Stores messages in order, but not atomically: a `PublishManyError` says which were stored. */
+  /** Stores messages in order, but not atomically: a `PublishError` says which were stored. */
   async publishMany(values: readonly T[], options?: PublishManyOptions<T>): Promise<Receipt[]> {
     manyOptions(options);
     if (!Array.isArray(values)) check.expected('values', 'an array');
@@ -109,7 +109,7 @@ export abstract class Publisher<T = unknown> {
       });
     const withdraw = () => items.forEach((item) => outbox.withdraw(item));
     const results = await abortable(Promise.all(Array.from(values, add)), options?.signal, withdraw);
-    if (results.some((result) => result instanceof QuorateError)) throw new PublishManyError(results);
+    if (results.some((result) => result instanceof QuorateError)) throw new PublishError(results);
     return results as Receipt[];
   }
 }
@@ -144,13 +144,13 @@ export class Producer<T = unknown> extends Publisher<T> implements AsyncDisposab
     });
   }
 
-  /** Waits until every message has a result, then closes. Rejects if the producer has failed. */
+  /** Waits until every message has a result, then ends the session. Rejects if the producer has failed. */
   async close(options?: ProducerCloseOptions): Promise<void> {
     closeOptions(options);
-    await abortable(this.#outbox.close(options?.keepSession), options?.signal);
+    await abortable(this.#outbox.close(options?.keepSession ?? false), options?.signal);
   }
 
-  /** Like `close`, but does not repeat the error that the publishes got. */
+  /** Flushes, and never rejects. It keeps a named session, since an exception may have ended the block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.#outbox[Symbol.asyncDispose]();
   }

@@ -1,4 +1,5 @@
 import type { Engine } from './engine';
+import { OutcomeUnknownError } from './errors';
 import { ignore } from './failure';
 import { Outbox } from './outbox';
 
@@ -29,6 +30,10 @@ export class SharedProducers {
     // New messages must not overtake those of the old session.
     Promise.resolve(old?.drain())
       .then(() => this.engine.call('producer.open', { id: outbox.id, ...options }))
+      .catch((error) => {
+        // It is unknown whether the session was opened, but certain that no message was sent.
+        throw error instanceof OutcomeUnknownError ? (error.cause ?? error) : error;
+      })
       .then(
         () => outbox.opened(),
         (error) => outbox.opened(undefined, error),
