@@ -11,12 +11,14 @@ mod drain;
 mod failover;
 mod forward;
 mod founder;
+mod install;
 mod recover;
 mod relocate;
 mod restore;
 mod revoke;
 mod snapshot;
 mod stage;
+mod stale;
 mod upgrade;
 mod year;
 
@@ -58,6 +60,10 @@ pub(crate) enum Drill {
     Clock,
     /// A snapshot over a link that breaks again and again.
     Snapshot,
+    /// Power failures while a snapshot is installed.
+    Install,
+    /// A replaced producer reconnects, and a buffered message outlives its lease.
+    Stale,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -86,6 +92,8 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Upgrade => upgrade::run(stage),
         Drill::Clock => clock::run(stage),
         Drill::Snapshot => snapshot::run(stage),
+        Drill::Install => install::run(stage),
+        Drill::Stale => stale::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

@@ -4,7 +4,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 13] = [
+pub const DRILLS: [(&str, &[&str]); 15] = [
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),
@@ -18,6 +18,8 @@ pub const DRILLS: [(&str, &[&str]); 13] = [
     ("upgrade", &["raised-too-early"]),
     ("clock", &["own-clock-believed"]),
     ("snapshot", &["snapshot-begins-again"]),
+    ("install", &["switch-before-rows", "switch-without-sync"]),
+    ("stale", &["former-holder-resumes", "over-handed-out"]),
 ];
 
 pub fn tests() -> Vec<Trial> {

@@ -1,0 +1,34 @@
+//! A follower needs a snapshot, and its power fails while that replaces its state.
+
+use std::collections::BTreeSet;
+
+use super::stage::{Outcome, Stage, ms};
+use crate::disk::Loss;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for round in 0..8 {
+        let node = (stage.leader()? + 1) % 3;
+        let before = states(stage, node);
+        stage.kept_down.insert(node);
+        stage.world.crash(node, Loss::Nothing);
+        stage.work(150)?;
+        stage.wait(ms(3000))?;
+        stage.kept_down.clear();
+        let is_new = |name: &String| !before.contains(name) && (round % 2 == 1 || !name.ends_with(".new"));
+        stage.until("a snapshot arrives", |stage| states(stage, node).iter().any(is_new))?;
+        if round % 2 == 1 {
+            stage.fail_power_within(node, 16);
+            stage.wait(ms(500))?;
+        }
+        stage.world.crash(node, Loss::Unsynced);
+        stage.heal()?;
+    }
+    Ok(())
+}
+
+/// The directories of a node's state. That of a snapshot ends in `.new` until the switch.
+fn states(stage: &Stage, node: usize) -> BTreeSet<String> {
+    let entries = std::fs::read_dir(stage.world.nodes[node].root()).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    names.filter(|name| name.starts_with("state-")).collect()
+}
