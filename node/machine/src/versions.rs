@@ -14,7 +14,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use prost::Message as _;
-use prost::encoding::{WireType, decode_key, decode_varint};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use crate::FORMAT_VERSION;
 use crate::command::{Batch, Bodies, Op};
@@ -146,7 +146,8 @@ pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
         return Err(Unreadable::Version { found, reads: versions });
     }
     // A clone shares the bytes, so that the bodies of the batch are slices of the entry.
-    let batch = Batch::decode(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))?;
+    let mut batch = Batch { commands: Vec::with_capacity(count_fields(entry)), ..Batch::default() };
+    batch.merge(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))?;
     let found = batch.format_version;
     if !versions.read(found) {
         return Err(Unreadable::Version { found, reads: versions });
@@ -168,4 +169,13 @@ pub fn read(versions: Versions, entry: &Bytes) -> Result<Batch, Unreadable> {
         Some(bytes) => Err(Unreadable::UnknownFields { bytes }),
         None => Err(Unreadable::Undecodable("its encoding is not canonical".into())),
     }
+}
+
+/// About the number of commands. They are large, so a list that grows spends its time on copying.
+fn count_fields(mut entry: &[u8]) -> usize {
+    let skip = || {
+        let (tag, wire_type) = decode_key(&mut entry).ok()?;
+        skip_field(wire_type, tag, &mut entry, DecodeContext::default()).ok()
+    };
+    std::iter::from_fn(skip).take(1024).count()
 }

@@ -67,7 +67,7 @@ impl Batch {
         let mut entry =
             BytesMut::with_capacity(ENTRY_HEAD_BYTES_MAX + bytes(&commands) + bodies.encoded_len());
         head.encode_raw(&mut entry);
-        for sized in commands {
+        for sized in &commands {
             encode_key(COMMANDS_TAG, WireType::LengthDelimited, &mut entry);
             encode_varint(sized.bytes as u64, &mut entry);
             sized.command.encode_raw(&mut entry);

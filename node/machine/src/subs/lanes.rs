@@ -142,6 +142,18 @@ pub(crate) fn unleased<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) 
     Ok(())
 }
 
+/// A leased message leaves, and its key goes on.
+pub(crate) fn finished<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, position: u64) -> Result<(), StoreError> {
+    let lane = tx.lane(id)?;
+    // Most messages are alone in their key.
+    if (lane.offered, lane.queued, lane.next) == (position, 0, 0) {
+        lane.offered = 0;
+        return Ok(());
+    }
+    unleased(tx, id, position)?;
+    advance(tx, id)
+}
+
 /// Puts on offer what can be, and only that.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;

@@ -180,9 +180,7 @@ fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), S
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, part.first, part.end())? {
         if lane != 0 {
-            let id = LaneId { sub, lane };
-            lanes::unleased(tx, id, position)?;
-            lanes::advance(tx, id)?;
+            lanes::finished(tx, LaneId { sub, lane }, position)?;
         }
     }
     Ok(())

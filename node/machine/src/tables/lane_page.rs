@@ -10,17 +10,21 @@ pub(crate) const BYTES_MAX: usize = 1920;
 const HEAD_BYTES: usize = 10;
 
 /// Takes the first record off a page. Returns its hash and its lane.
-#[inline]
+#[inline(always)]
 pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, StoreError> {
     if page.is_empty() {
         return Ok(None);
     }
-    let truncated = || StoreError("a page of ordering groups is truncated".into());
     let (hash, rest) = page.split_first_chunk().ok_or_else(truncated)?;
     let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
     let (lane, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(truncated)?;
     *page = rest;
     Ok(Some((u64::from_be_bytes(*hash), lane)))
+}
+
+#[cold]
+fn truncated() -> StoreError {
+    StoreError("a page of ordering groups is truncated".into())
 }
 
 /// A page, split at a hash.

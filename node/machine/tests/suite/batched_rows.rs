@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_machine::command::{Op, Order, Outcome, Publish, Put, Settle, Transact};
 use quorate_machine::reply::Reply;
 use quorate_machine::store::{Read, Store, StoreError};
+use quorate_machine::tables::Table;
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply, check};
 
 use crate::batched::{create, open, packed, publish, require, step, to};
@@ -128,15 +129,17 @@ fn per_transaction(version: u32) -> f64 {
 }
 
 fn per_keyed_message(version: u32, key: fn(u64) -> String) -> f64 {
-    Load::new(version, Order::Key, key).run(|load, leased| {
-        let settles = leased.chunk_by(|a, b| a.consumer == b.consumer).map(|held| {
-            let ranges = held.iter().map(|got| range(*got, 1, Outcome::Ack)).collect();
-            Settle { consumer: held[0].consumer, ranges, reasons: Vec::new() }.into()
-        });
-        for reply in load.entry(&settles.collect::<Vec<_>>()) {
-            assert_eq!(reply, Reply::Settled(Default::default()));
-        }
-    })
+    Load::new(version, Order::Key, key).run(acknowledge)
+}
+
+fn acknowledge(load: &mut Load, leased: Vec<Got>) {
+    let settles = leased.chunk_by(|a, b| a.consumer == b.consumer).map(|held| {
+        let ranges = held.iter().map(|got| range(*got, 1, Outcome::Ack)).collect();
+        Settle { consumer: held[0].consumer, ranges, reasons: Vec::new() }.into()
+    });
+    for reply in load.entry(&settles.collect::<Vec<_>>()) {
+        assert_eq!(reply, Reply::Settled(Default::default()));
+    }
 }
 
 #[test]
@@ -152,6 +155,23 @@ fn a_message_in_order_by_key_takes_at_most_5_rows_if_its_key_is_free() {
     let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
     println!("rows per message, keys in turn: {now:.1}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
+}
+
+#[test]
+fn lanes_move_into_pages_under_load_also_between_entries_of_older_versions() {
+    let versions = [3, 3, 4, 3, 4, 1].into_iter().chain(std::iter::repeat(4));
+    let mut load = Load::new(1, Order::Key, |number| format!("key-{}", number * number % 1999));
+    let lane_rows =
+        |load: &Load| load.world.store.rows().filter(|(key, _)| key[0] == Table::Lane as u8).count();
+    assert!(lane_rows(&load) > 900);
+    for version in versions.take(24) {
+        load.version = version;
+        load.publish();
+        let oldest = load.leased.drain(..BATCH as usize).collect();
+        acknowledge(&mut load, oldest);
+        check::check(&load.world.store).expect("the state is sound");
+    }
+    assert!(lane_rows(&load) < 30, "{}", lane_rows(&load));
 }
 
 /// A tenth of the messages wait behind another of their key, and split the runs around them.
