@@ -21,6 +21,7 @@ pub fn lint() -> bool {
             each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"])
         })
         && step("console", console)
+        && crate::clients::lint()
 }
 
 /// Lints and type-checks the console, and compares its committed bundle with a fresh build.

@@ -1,5 +1,6 @@
 //! The project's own commands: `cargo xtask COMMAND`. Each prints the commands that it runs.
 
+mod clients;
 mod fuzz;
 mod lint;
 mod run;
@@ -16,8 +17,9 @@ usage: cargo xtask COMMAND [ARGUMENT…]
   check            formatting, source rules, unit and state-machine tests: the edit loop
   test [NAME]      every test that guards a promise, or those whose names contain NAME
   full             the slow tests: chaos, drills, planted bugs, fresh seeds, fuzzers; needs root
+  clients          the tests of the Python and TypeScript clients, and the conformance suite
   tidy             the source rules alone
-  lint             formatting, Clippy and the console's checks
+  lint             formatting, Clippy, and the linters and type checkers of the console and the clients
   verify           lint, then test: what CI runs
   fix              formats, and applies Clippy's suggestions
   sim ARGUMENT…    the simulator: `cargo xtask sim run --seed 7`
@@ -34,6 +36,7 @@ fn main() -> ExitCode {
         ["check"] => tiers::check(),
         ["test", filters @ ..] => tiers::test(filters),
         ["full"] => tiers::full(),
+        ["clients"] => clients::test(),
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
         ["verify"] => lint::lint() && tiers::test(&[]),

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use crate::run::{PRODUCT, SIMULATOR, cargo, command, run, step, succeeds};
-use crate::{fuzz, lint, tools};
+use crate::{clients, fuzz, lint, tools};
 
 /// xtask's own tests are the source rules, which `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
@@ -34,6 +34,7 @@ pub fn test(filters: &[&str]) -> bool {
         build(PRODUCT) && step("product tests", || tests(PRODUCT)),
         // Only nextest leaves them out.
         !filters.is_empty() || !has_nextest() || step("doc tests", doc_tests),
+        !filters.is_empty() || clients::test(),
         build(SIMULATOR) && step("simulator tests", || tests(SIMULATOR)),
     ];
     !done.contains(&false)
@@ -49,6 +50,7 @@ pub fn full() -> bool {
     let done = [
         lint::everything_else(),
         build(PRODUCT) && step("slow product tests", || ignored(PRODUCT)),
+        clients::full(),
         step("more model cases", || {
             run(runner(PRODUCT, "full").args(["--test", "model"]).env("QUORATE_CASES", "1000"))
         }),

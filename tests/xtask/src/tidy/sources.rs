@@ -49,7 +49,9 @@ fn collect(root: &Path, dir: &Path, found: &mut Vec<Source>) {
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries {
         let path = entry.expect("an entry").path();
-        if path.is_dir() && !path.ends_with("target") && !path.ends_with("proto/generated") {
+        if path.is_dir()
+            && !["target", "node_modules", "proto/generated"].iter().any(|name| path.ends_with(name))
+        {
             collect(root, &path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).expect("a source file");

@@ -1,0 +1,37 @@
+//! The Python and TypeScript clients and the conformance suite, each of which has a `check.sh`.
+
+use std::path::PathBuf;
+
+use crate::run::{cargo, command, root, run, step};
+
+const PYTHON: &str = "client/python";
+const TYPESCRIPT: &str = "client/typescript";
+const CONFORMANCE: &str = "tests/conformance";
+/// The client crate and those that it needs.
+const CRATES: &str = "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
+
+pub fn lint() -> bool {
+    check(PYTHON, "lint") & check(TYPESCRIPT, "lint")
+}
+
+pub fn test() -> bool {
+    build() && check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test")
+}
+
+pub fn full() -> bool {
+    let crates = || step("client crates", || cargo(&format!("package --allow-dirty {CRATES}"), &[]));
+    build() && check(CONFORMANCE, "full") & check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
+}
+
+/// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
+fn build() -> bool {
+    step("native modules", || cargo("build --workspace --exclude xtask --locked --lib --bins --tests", &[]))
+}
+
+fn check(folder: &str, what: &str) -> bool {
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
+    let built = root().join(target).join("debug");
+    let mut script = command(&format!("{folder}/check.sh"));
+    script.arg(what).env("QUORATE_BIN", built.join("quorate")).env("QUORATE_NATIVE_DIR", built);
+    step(&format!("{folder} {what}"), || run(&mut script))
+}
