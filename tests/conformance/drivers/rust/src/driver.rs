@@ -1,0 +1,171 @@
+//! Runs the commands.
+
+use std::collections::BTreeMap;
+
+use quorate_client::{
+    Client, Consumer, Delivery, DeliveryOrder, Error, Producer, ReceiveError, SubscriptionSettings, Working,
+};
+use serde_json::{Value, json};
+
+use crate::handlers::{self, Jobs};
+use crate::wire::{self, Format, list, millis, number, text};
+
+type Answer = Result<Value, Error>;
+
+pub(crate) struct Driver {
+    client: Client,
+    producer: Option<Producer<Value, Format>>,
+    consumer: Option<Consumer<Value, Format>>,
+    worker: Option<Working>,
+    held: BTreeMap<u64, Delivery<Value>>,
+    jobs: Jobs,
+}
+
+impl Driver {
+    pub(crate) fn new(options: &Value) -> Result<Self, Error> {
+        let mut builder = Client::builder()
+            .endpoints(list(&options["endpoints"]).iter().map(text))
+            .namespace(text(&options["namespace"]))
+            .timeout(millis(&options["timeout_ms"]).expect("a timeout"));
+        if let Some(token) = options["token"].as_str() {
+            builder = builder.token(token);
+        }
+        if let Some(user) = options["user"].as_str() {
+            builder = builder.password(user, text(&options["password"]));
+        }
+        let (client, held, jobs) = (builder.build()?, BTreeMap::new(), Jobs::default());
+        Ok(Self { client, producer: None, consumer: None, worker: None, held, jobs })
+    }
+
+    pub(crate) async fn run(&mut self, command: &Value) -> Answer {
+        let (queue, token) = (wire::queue(&self.client, command), || number(&command["token"]));
+        let wait = || millis(&command["wait_ms"]).expect("a time to wait");
+        Ok(match text(&command["op"]) {
+            "create" => self.create(command).await?,
+            "stats" => {
+                let it = self.client.queues().stat(queue.name(), "default").await?;
+                json!({ "length": it.length, "ready": it.ready, "leased": it.leased, "parked": it.parked })
+            }
+            "get" => {
+                let entry = self.client.kv().get(text(&command["key"])).await?;
+                entry.map(|it| json!({ "value": wire::base64(&it.value), "version": it.version })).into()
+            }
+            "producer" => {
+                let producer = queue.producer().session(text(&command["session"])).open().await?;
+                self.producer.insert(producer).last_seq().into()
+            }
+            "publish" => self.publish(command).await?,
+            "send" => {
+                for message in list(&command["messages"]) {
+                    drop(self.producer.as_ref().expect("a producer").send(wire::message(message)).await?);
+                }
+                Value::Null
+            }
+            "consumer" => {
+                let consumer = queue.consumer().subscription(text(&command["subscription"]));
+                self.consumer = Some(consumer.credit(number(&command["prefetch"]) as u32).attach().await?);
+                Value::Null
+            }
+            "next" => tokio::time::timeout(wait(), self.next()).await.unwrap_or(Ok(Value::Null))?,
+            "settle" => {
+                // Settling consumes a delivery, so in Rust it is the compiler that rejects a second settle.
+                let delivery = self.held.remove(&token()).ok_or(Error::StaleLease { position: 0 })?;
+                delivery.settle(wire::outcome(command)).await?.into()
+            }
+            "extend" => self.held[&token()].extend(millis(&command["by_ms"])).await?.into(),
+            "commit" => self.commit(list(&command["steps"])).await?,
+            "request" => queue.request(wire::message(command), wait()).await?,
+            "worker" => {
+                self.work(command);
+                Value::Null
+            }
+            "finish" => {
+                let handler = self.jobs.lock().remove(&token()).expect("a running job");
+                handler.send(command.clone()).expect("a waiting handler");
+                Value::Null
+            }
+            "close" => self.close().await?,
+            other => panic!("unknown command {other}"),
+        })
+    }
+
+    async fn create(&self, command: &Value) -> Answer {
+        let settings = SubscriptionSettings {
+            order: match text(&command["order"]) {
+                "total" => DeliveryOrder::Total,
+                "key" => DeliveryOrder::Key,
+                _ => DeliveryOrder::None,
+            },
+            lease: millis(&command["lease_ms"]),
+            ..Default::default()
+        };
+        Ok(self.client.queues().create(text(&command["queue"]), settings).await?.created.into())
+    }
+
+    async fn publish(&self, command: &Value) -> Answer {
+        let producer = match &self.producer {
+            Some(producer) => producer,
+            None => &wire::queue(&self.client, command).producer().open().await?,
+        };
+        let (mut sent, mut results) = (Vec::new(), Vec::new());
+        for message in list(&command["messages"]) {
+            sent.push(producer.send(wire::message(message)).await);
+        }
+        for pending in sent {
+            results.push(match async { pending?.await }.await {
+                Ok(receipt) => json!({ "position": receipt.position, "duplicate": receipt.duplicate }),
+                Err(error) => wire::failure(&error),
+            });
+        }
+        Ok(results.into())
+    }
+
+    async fn next(&mut self) -> Answer {
+        let consumer = self.consumer.as_mut().expect("a consumer");
+        let delivery = match consumer.next().await.ok_or(Error::Closed("consumer"))? {
+            Err(ReceiveError::Undecodable(broken)) => {
+                let position = broken.position();
+                return broken.park().await.map(|()| json!({ "undecodable": position }));
+            }
+            other => other?,
+        };
+        let described = wire::delivery(&delivery);
+        self.held.insert(delivery.token, delivery);
+        Ok(described)
+    }
+
+    async fn commit(&self, steps: &[Value]) -> Answer {
+        let tx = steps.iter().fold(self.client.transaction(), |tx, step| match text(&step["op"]) {
+            "ack" => tx.ack(&self.held[&number(&step["token"])]),
+            _ => wire::step(&self.client, tx, step),
+        });
+        let done = tx.commit().await?;
+        let positions: Vec<_> = done.receipts().map(|receipt| receipt.position).collect();
+        Ok(json!({ "positions": positions, "versions": done.versions }))
+    }
+
+    fn work(&mut self, command: &Value) {
+        let (worker, jobs) = (wire::queue(&self.client, command).worker(), self.jobs.clone());
+        let worker = worker
+            .concurrency(number(&command["concurrency"]) as usize)
+            .prefetch(number(&command["prefetch"]) as u32)
+            .session_timeout(millis(&command["session_timeout_ms"]).expect("a session timeout"));
+        self.worker = Some(match command["saga_next"].as_str().map(str::to_owned) {
+            Some(next) => worker.start(move |job| handlers::saga_step(next.clone(), job)),
+            None => worker.start(move |job| handlers::remote(jobs.clone(), job)),
+        });
+    }
+
+    async fn close(&mut self) -> Answer {
+        if let Some(worker) = self.worker.take() {
+            worker.stop().await?;
+        }
+        if let Some(producer) = self.producer.take() {
+            producer.close().await?;
+        }
+        if let Some(consumer) = self.consumer.take() {
+            consumer.detach().await?;
+        }
+        Ok(Value::Null)
+    }
+}

@@ -1,0 +1,57 @@
+//! The two handlers that a worker can have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_client::{Error, Handled, Job, Message, Transaction};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::wire::{self, list, millis, text};
+
+/// The handlers that wait for `finish`, by token.
+pub(crate) type Jobs = Arc<Mutex<BTreeMap<u64, oneshot::Sender<Value>>>>;
+
+/// A worker cancels a handler by dropping it.
+struct Waiting(Jobs, u64);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        if self.0.lock().remove(&self.1).is_some() {
+            println!("{}", json!({ "cancelled": self.1 }));
+        }
+    }
+}
+
+/// Reports the job, and does what `finish` says.
+pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
+    let (finish, finished) = oneshot::channel();
+    jobs.lock().insert(job.token, finish);
+    let _waiting = Waiting(jobs, job.token);
+    println!("{}", json!({ "job": wire::delivery(&job) }));
+    let command = finished.await.map_err(|error| error.to_string())?;
+    sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
+    let add = |tx, step| wire::step(&job.client(), tx, step);
+    Ok(match text(&command["outcome"]) {
+        "ack" => ().into(),
+        "fail" => return Err(text(&command["reason"]).into()),
+        "reply" => job.reply(&command["value"]).into(),
+        "commit" => list(&command["steps"]).iter().fold(job.transaction(), add).into(),
+        _ => wire::outcome(&command).into(),
+    })
+}
+
+/// Appends the language to the order's record, and passes the order on.
+pub(crate) async fn saga_step(next: String, job: Job<Value>) -> Result<Transaction, Error> {
+    println!("{}", json!({ "job": wire::delivery(&job) }));
+    let (client, key) = (job.client(), text(&job.value["order"]));
+    let seen = client.kv().get(key).await?;
+    sleep(Duration::from_millis(50)).await;
+    let mut record = seen.as_ref().map(|entry| entry.value.to_vec()).unwrap_or_default();
+    record.extend(b"rust;");
+    let tx = job.transaction().require_unchanged(key, seen.as_ref()).put(key, record);
+    Ok(tx.publish(&client.queue::<Value>(next), Message::new(job.value.clone())))
+}

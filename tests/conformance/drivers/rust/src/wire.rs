@@ -1,0 +1,158 @@
+//! Converts between the protocol's JSON and the client's types. A malformed command panics.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use quorate_client::{
+    Client, Codec, Delivery, Error, Json, Message, Meta, Outcome, Queue, Raw, Reason, Transaction,
+};
+use serde_json::{Map, Value, json};
+
+/// Selects a codec at run time. The client has none for text.
+#[derive(Clone)]
+pub(crate) enum Format {
+    Json,
+    Text,
+    Bytes,
+}
+
+impl Codec<Value> for Format {
+    fn content_type(&self) -> &str {
+        match self {
+            Self::Json => Codec::<Value>::content_type(&Json),
+            Self::Text => "text/plain; charset=utf-8",
+            Self::Bytes => Raw.content_type(),
+        }
+    }
+
+    fn accepts(&self, content_type: &str) -> bool {
+        match self {
+            Self::Json => Codec::<Value>::accepts(&Json, content_type),
+            Self::Text | Self::Bytes => Raw.accepts(content_type),
+        }
+    }
+
+    fn encode(&self, value: &Value) -> Result<Bytes, String> {
+        match self {
+            Self::Json => Json.encode(value),
+            Self::Text => Ok(text(value).to_owned().into()),
+            Self::Bytes => Raw.encode(&bytes(value)),
+        }
+    }
+
+    fn decode(&self, body: Bytes) -> Result<Value, String> {
+        match self {
+            Self::Json => Json.decode(body),
+            Self::Text => str::from_utf8(&body).map(Value::from).map_err(|error| error.to_string()),
+            Self::Bytes => Ok(base64(&Raw.decode(body)?)),
+        }
+    }
+}
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_u64().expect("a number")
+}
+
+pub(crate) fn millis(value: &Value) -> Option<Duration> {
+    value.as_u64().map(Duration::from_millis)
+}
+
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().expect("an array")
+}
+
+fn bytes(value: &Value) -> Bytes {
+    STANDARD.decode(text(value)).expect("Base64").into()
+}
+
+pub(crate) fn base64(bytes: &[u8]) -> Value {
+    STANDARD.encode(bytes).into()
+}
+
+pub(crate) fn queue(client: &Client, command: &Value) -> Queue<Value, Format> {
+    let format = match text(&command["codec"]) {
+        "text" => Format::Text,
+        "bytes" => Format::Bytes,
+        _ => Format::Json,
+    };
+    client.queue_with(text(&command["queue"]), format)
+}
+
+pub(crate) fn message(given: &Value) -> Message<Value> {
+    let headers = given["headers"].as_object().into_iter().flatten();
+    let meta = Meta {
+        id: text(&given["id"]).into(),
+        key: bytes(&given["key"]),
+        subject: text(&given["subject"]).into(),
+        headers: headers.map(|(name, value)| (name.clone(), bytes(value))).collect(),
+        delay: millis(&given["delay_ms"]),
+        deliver_at: None,
+        ttl: millis(&given["ttl_ms"]),
+        priority: given["priority"].as_u64().unwrap_or(0) as u8,
+    };
+    Message { value: given["value"].clone(), meta }
+}
+
+pub(crate) fn delivery(delivery: &Delivery<Value>) -> Value {
+    let meta = &delivery.meta;
+    let headers: Map<_, _> = meta.headers.iter().map(|(name, value)| (name.clone(), base64(value))).collect();
+    json!({
+        "position": delivery.position,
+        "token": delivery.token,
+        "attempt": delivery.attempt,
+        "value": delivery.value,
+        "id": meta.id,
+        "key": base64(&meta.key),
+        "subject": meta.subject,
+        "headers": headers,
+        "priority": meta.priority,
+    })
+}
+
+pub(crate) fn outcome(command: &Value) -> Outcome {
+    let (after, reason) = (millis(&command["after_ms"]), text(&command["reason"]).to_owned());
+    match text(&command["outcome"]) {
+        "ack" => Outcome::Ack,
+        "retry" => Outcome::Retry { after, reason },
+        "release" | "snooze" => Outcome::Release { after },
+        "park" => Outcome::Park { reason },
+        other => panic!("unknown outcome {other}"),
+    }
+}
+
+/// Adds a step that needs no delivery.
+pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transaction {
+    let key = text(&step["key"]);
+    match text(&step["op"]) {
+        "publish" => tx.publish(&queue(client, step), message(&step["message"])),
+        "put" => tx.put(key, bytes(&step["value"])),
+        "delete" => tx.delete(key),
+        "require" => tx.require_version(key, number(&step["version"])),
+        other => panic!("unknown step {other}"),
+    }
+}
+
+pub(crate) fn failure(error: &Error) -> Value {
+    let reason = match error {
+        Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
+        Error::Config(_) => "CONFIG",
+        Error::NoLeader { .. } => "NO_LEADER",
+        Error::OutOfTime { .. } => "TIMEOUT",
+        _ => error.reason().map_or("OTHER", Reason::as_str),
+    };
+    let details = error.details().into_iter().flat_map(|details| details.iter());
+    let details: Map<_, _> = details.map(|(name, value)| (name.to_owned(), value.into())).collect();
+    json!({ "error": {
+        "reason": reason,
+        "message": error.to_string(),
+        "action": error.action(),
+        "retryable": error.retryable(),
+        "details": details,
+    }})
+}
