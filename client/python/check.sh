@@ -74,6 +74,7 @@ package) package ;;
 test)
     prepare
     cd "$here"
+    unset PYTHONDONTWRITEBYTECODE # the tests start many interpreters
     exec "$bin/python" -m pytest --quiet "${@:2}"
     ;;
 *)

@@ -1,5 +1,6 @@
 """Settles a consumer's messages."""
 
+import json
 from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, overload
 
@@ -59,9 +60,17 @@ class BaseBatch(Sequence[D]):
 
     def ack_nowait(self) -> None:
         """Like `ack`, in the background. The consumer's `flush` and `close` raise a failure."""
+        consumer = self._deliveries[0]._source
+        consumer._link.check()
+        call, head = consumer._link.engine.call, f'[{consumer._id},["'
+        failed = []
         for delivery in self._deliveries:
             if not delivery._settled:
-                delivery.ack_nowait()
+                row, delivery._settled = delivery._row, True
+                reply = call("consumer.settle_later", f'{head}{row[0]}","{row[1]}"],"ack"]', b"")
+                if type(reply) is tuple and not reply[0]:
+                    failed.append({"position": row[0], "error": json.loads(reply[1])})
+        raise_failures(failed)
 
     async def _ack(self) -> None:
         consumer = self._deliveries[0]._source

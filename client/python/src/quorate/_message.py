@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, Generic
 
-from ._codec import Codec, T, decode, encode
-from ._wire import convert, millis, seconds, span, text
+from ._codec import Codec, Raw, T, decode, encode
+from ._wire import convert, millis, seconds, text
 from .options import Duration, MessageOptions
 
 if TYPE_CHECKING:
@@ -33,7 +33,9 @@ def outgoing(
     if isinstance(value, Message):
         return outgoing(codec, value.value, {**value.options, **options}, data)
     wire = convert(options, MessageOptions, data) if options else {}
-    wire["body"] = span(encode(codec, value), data)
+    start = len(data)
+    data += value if type(value) is bytes and isinstance(codec, Raw) else encode(codec, value)
+    wire["body"] = (start, len(data))
     return wire
 
 
@@ -57,7 +59,9 @@ class Received(Generic[T]):
     def value(self) -> T:
         """The decoded body. If this raises `DecodeError`, the message can still be settled."""
         if self._value is _UNDECODED:
-            self._value = decode(self._codec, self.body, f"message {self._row[0]}", self._row[4])
+            row = self._row
+            start, end = row[5]
+            self._value = decode(self._codec, self._data[start:end], "message " + row[0], row[4])
         return self._value
 
     @property

@@ -5,11 +5,13 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, overload
 
+import msgspec
+
 from ._codec import T, decode, json_codec
 
 
-@dataclass(frozen=True, slots=True)
-class Receipt:
+# There is one for each message, and a frozen dataclass is several times slower to create.
+class Receipt(msgspec.Struct, frozen=True, gc=False):
     """A message is on the disks of a majority. A `duplicate` had been stored before."""
 
     queue: str

@@ -69,7 +69,7 @@ class Producer(Generic[T]):
         block(self._core.flush())
 
     def close(self, *, keep_session: bool = False) -> None:
-        """Flushes and ends the session. An exception that leaves a `with` block keeps a named session."""
+        """Flushes and ends the session. Leaving a `with` block or closing the client keeps a named one."""
         block(self._core.close(keep_session=keep_session))
 
     def __enter__(self) -> Self:

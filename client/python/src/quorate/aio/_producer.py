@@ -97,7 +97,7 @@ class Producer(Session, Generic[T]):
     def __init__(self, link: Link, queue: str, codec: Codec[T], options: ProducerOptions) -> None:
         wire = {"window": WINDOW, **convert(options, ProducerOptions, bytearray())}
         self._queue, self._codec, self._window = queue, codec, wire["window"]
-        self._is_named, self._keep = "session" in wire, False
+        self._keep = "session" in wire
         self._turn = link.lock()
         self._in_flight: deque[Pending] = deque()
         self._sent = (0, 0)  # messages and bytes
@@ -137,8 +137,8 @@ class Producer(Session, Generic[T]):
             receipt(unseen[0]._results())
 
     async def close(self, *, keep_session: bool = False) -> None:
-        """Flushes and ends the session. An exception that leaves a `with` block keeps a named session."""
-        self._keep = keep_session
+        """Flushes and ends the session. Leaving a `with` block or closing the client keeps a named one."""
+        self._keep = bool(keep_session)
         await close_all([self])
 
     async def _publish(self, codec: Codec[T], values: Sequence[Any], options: MessageOptions) -> list[Result]:
@@ -198,7 +198,6 @@ class Producer(Session, Generic[T]):
         return self._link.start("producer.close", (self._id, self._keep))
 
     async def _begin_close(self, cause: BaseException | None) -> None:
-        self._keep |= self._is_named and cause is not None
         if is_interrupt(cause):
             self._start_closing()
         else:
