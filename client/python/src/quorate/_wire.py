@@ -104,7 +104,7 @@ def _option(name: str, value: Any, hint: Any, data: bytearray) -> tuple[str, Any
         return name, [(text("a header's name", k), blob(f"header {k!r}", v, data)) for k, v in value.items()]
     try:
         return name, msgspec.convert(value, hint)
-    except ValueError:
+    except (ValueError, msgspec.ValidationError):
         raise ConfigError(f"{name} must be {kinds[0]}, not {value!r}") from None
 
 
