@@ -48,7 +48,7 @@ const workerOptions = check.shape<WorkerOptions>({
 
 /** Runs a handler for each message. A native thread extends the leases, even if the event loop is blocked. */
 export class Worker implements AsyncDisposable {
-  /** Resolves when the worker has stopped. Rejects if it fails, for example because its queue is deleted. */
+  /** Resolves when the worker has stopped. Rejects on failure, for example if its queue does not exist. */
   readonly done: Promise<void>;
   readonly #engine: Engine;
   readonly #id: number;
