@@ -1,0 +1,216 @@
+"""The driver of `quorate.Client`, or with --asyncio of `quorate.aio.Client`."""
+
+import asyncio
+import inspect
+import json
+import sys
+import threading
+import time
+from base64 import b64decode, b64encode
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import quorate
+
+IS_ASYNC = "--asyncio" in sys.argv
+output = threading.Lock()
+
+
+def emit(**line):
+    with output:
+        print(json.dumps(line, default=lambda data: b64encode(data).decode()), flush=True)
+
+
+async def done(result):
+    """The two APIs differ only in whether results are awaited."""
+    return await result if inspect.isawaitable(result) else result
+
+
+def options(given, *names):
+    """Selects arguments, with durations in seconds."""
+    durations = {name: given[f"{name}_ms"] / 1000 for name in names if f"{name}_ms" in given}
+    return {name: given[name] for name in names if name in given} | durations
+
+
+def fields(value, *names):
+    return {name: getattr(value, name) for name in names}
+
+
+def describe(message):
+    return fields(
+        message, "position", "token", "attempt", "value", "id", "key", "subject", "headers", "priority"
+    )
+
+
+def failure(error):
+    return {"error": fields(error, "reason", "action", "retryable", "details") | {"message": str(error)}}
+
+
+def message(given, codec=None):
+    meta = options(given, "id", "subject", "priority", "delay", "ttl")
+    if "key" in given:
+        meta["key"] = b64decode(given["key"])
+    if "headers" in given:
+        meta["headers"] = {name: b64decode(value) for name, value in given["headers"].items()}
+    return quorate.Message(b64decode(given["value"]) if codec == "bytes" else given["value"], **meta)
+
+
+class Driver:
+    def __init__(self, given):
+        settings = options(given, "endpoints", "namespace", "timeout", "token", "user", "password")
+        self.client = (quorate.aio if IS_ASYNC else quorate).Client(**settings)
+        self.producer, self.consumer, self.held, self.jobs = None, None, {}, {}
+
+    def queue(self, command):
+        return self.client.queue(
+            command["queue"], {"text": str, "bytes": bytes}.get(command.get("codec"), Any)
+        )
+
+    async def run(self, command):
+        queue = self.queue(command) if "queue" in command else None
+        match command["op"]:
+            case "create":
+                return await done(queue.create(**options(command, "order", "lease")))
+            case "stats":
+                return fields(await done(queue.stats()), "length", "ready", "leased", "parked")
+            case "get":
+                entry = await done(self.client.kv.get(command["key"]))
+                return entry and fields(entry, "value", "version")
+            case "producer":
+                self.producer = await done(queue.producer(session=command["session"]))
+                return self.producer.last_seq
+            case "publish":
+                batch = [message(it, command.get("codec")) for it in command["messages"]]
+                return await self.publish(self.producer or queue, batch)
+            case "send":
+                for given in command["messages"]:
+                    await done(self.producer.send(message(given)))
+            case "consumer":
+                self.consumer = await done(queue.consumer(**options(command, "subscription", "prefetch")))
+            case "next":
+                delivery = await done(self.consumer.receive(command["wait_ms"] / 1000))
+                return delivery and await self.hold(delivery)
+            case "settle":
+                settle = getattr(self.held[command["token"]], command["outcome"])
+                await done(settle(**options(command, "after", "reason")))
+            case "extend":
+                await done(self.held[command["token"]].extend(**options(command, "by")))
+            case "commit":
+                result = await done(self.build(self.client.transaction(), command["steps"]).commit())
+                return {"positions": [it.position for it in result.published], "versions": result.versions}
+            case "request":
+                return await done(queue.request(command["value"], timeout=command["wait_ms"] / 1000))
+            case "worker":
+                handler = self.remote_async if IS_ASYNC else self.remote
+                if "saga_next" in command:
+                    handler = partial(self.saga_step, command["saga_next"])
+                queue.worker(**options(command, "concurrency", "prefetch", "session_timeout"))(
+                    handler
+                ).start()
+            case "finish":
+                self.jobs.pop(command["token"]).set_result(command)
+            case "close":
+                await done(self.client.close())
+            case other:
+                raise ValueError(f"unknown command {other}")
+
+    async def publish(self, to, batch):
+        try:
+            results = (
+                [await done(to.publish(*batch))] if len(batch) == 1 else await done(to.publish_many(batch))
+            )
+        except quorate.errors.PublishError as error:
+            results = error.results
+        except quorate.QuorateError as error:
+            results = [error]
+        return [
+            failure(it) if isinstance(it, Exception) else fields(it, "position", "duplicate")
+            for it in results
+        ]
+
+    async def hold(self, delivery):
+        self.held[delivery.token] = delivery
+        try:
+            return describe(delivery)
+        except quorate.errors.DecodeError as error:
+            await done(delivery.park(str(error)))
+            return {"undecodable": delivery.position}
+
+    def build(self, tx, steps):
+        add = {
+            "ack": lambda step: tx.ack(self.held[step["token"]]),
+            "publish": lambda step: tx.publish(self.queue(step), message(step["message"])),
+            "put": lambda step: tx.put(step["key"], b64decode(step["value"])),
+            "delete": lambda step: tx.delete(step["key"]),
+            "require": lambda step: tx.require_version(step["key"], step["version"]),
+        }
+        for step in steps:
+            add[step["op"]](step)
+        return tx
+
+    def announce(self, job):
+        finish = self.jobs[job.token] = Future()
+        emit(job=describe(job))
+        return finish
+
+    def remote(self, job):
+        finish = self.announce(job)
+        while not finish.done():
+            if job.wait_cancelled(0.01):
+                return emit(cancelled=job.token)
+        time.sleep(finish.result().get("work_ms", 0) / 1000)
+        return self.outcome(job, finish.result())
+
+    async def remote_async(self, job):
+        try:
+            command = await asyncio.wrap_future(self.announce(job))
+        except asyncio.CancelledError:
+            emit(cancelled=job.token)
+            raise
+        await asyncio.sleep(command.get("work_ms", 0) / 1000)
+        return self.outcome(job, command)
+
+    def outcome(self, job, command):
+        match command["outcome"]:
+            case "ack":
+                return None
+            case "fail":
+                raise RuntimeError(command["reason"])
+            case "reply":
+                return job.reply(command["value"])
+            case "commit":
+                return self.build(job.transaction(), command["steps"])
+        kind = {"retry": quorate.Retry, "snooze": quorate.Snooze, "park": quorate.Park}[command["outcome"]]
+        return kind(**options(command, "after", "reason"))
+
+    def saga_step(self, following, job):
+        """The saga uses the blocking client."""
+        emit(job=describe(job))
+        key = job.value["order"]
+        seen = self.client.kv.get(key)
+        time.sleep(0.05)
+        tx = (
+            job.transaction()
+            .require_unchanged(key, seen)
+            .put(key, (seen.value if seen else b"") + b"python;")
+        )
+        return tx.publish(self.client.queue(following), job.value)
+
+
+async def main():
+    driver = Driver(json.loads(sys.stdin.readline()))
+    while line := await asyncio.to_thread(sys.stdin.readline) if IS_ASYNC else sys.stdin.readline():
+        try:
+            emit(ok=await driver.run(json.loads(line)))
+        except quorate.QuorateError as error:
+            emit(**failure(error))
+
+
+if IS_ASYNC:
+    asyncio.run(main())
+else:
+    # Nothing suspends, so the blocking client runs without an event loop, as it does for its users.
+    with suppress(StopIteration):
+        main().send(None)

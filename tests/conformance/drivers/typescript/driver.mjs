@@ -1,0 +1,154 @@
+// The TypeScript client's driver. It is plain JavaScript, so it needs no build.
+
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import * as quorate from '../../../../client/typescript/dist/index.js';
+
+let client, producer, consumer;
+const held = new Map();
+const jobs = new Map();
+
+const emit = (line) =>
+  console.log(JSON.stringify(line, (_, it) => (typeof it === 'bigint' ? Number(it) : it)));
+const pick = (from, ...names) => Object.fromEntries(names.map((name) => [name, from[name]]));
+const mapValues = (from, map) => Object.fromEntries(Object.entries(from).map(([key, it]) => [key, map(it)]));
+const toBase64 = (data = '') => Buffer.from(data).toString('base64');
+const fromBase64 = (text) => Buffer.from(text, 'base64');
+const queueOf = ({ queue, codec }) =>
+  client.queue(queue, { text: quorate.text, bytes: quorate.bytes }[codec]);
+
+const describe = (message) => ({
+  ...pick(message, 'position', 'token', 'attempt', 'priority'),
+  value: message.value instanceof Uint8Array ? toBase64(message.value) : message.value,
+  id: message.id ?? '',
+  key: toBase64(message.key),
+  subject: message.subject ?? '',
+  headers: mapValues(message.headers, toBase64),
+});
+
+const optionsOf = (message) => ({
+  ...pick(message, 'id', 'subject', 'priority'),
+  key: message.key && fromBase64(message.key),
+  headers: message.headers && mapValues(message.headers, fromBase64),
+  delay: message.delay_ms,
+  ttl: message.ttl_ms,
+});
+
+function failure(error) {
+  if (!(error instanceof quorate.QuorateError)) throw error;
+  return { error: pick(error, 'reason', 'message', 'action', 'retryable', 'details') };
+}
+
+function addStep(tx, step) {
+  return {
+    ack: () => tx.ack(held.get(step.token)),
+    publish: () => tx.publish(queueOf(step), step.message.value, optionsOf(step.message)),
+    put: () => tx.put(step.key, fromBase64(step.value), { codec: quorate.bytes }),
+    delete: () => tx.delete(step.key),
+    require: () => tx.requireVersion(step.key, BigInt(step.version)),
+  }[step.op]();
+}
+
+async function remote(job) {
+  const command = await new Promise((resolve) => {
+    jobs.set(Number(job.token), resolve);
+    job.signal.addEventListener('abort', () => resolve());
+    emit({ job: describe(job) });
+  });
+  if (!command) return emit({ cancelled: job.token });
+  await sleep(command.work_ms ?? 0);
+  if (command.outcome === 'fail') throw new Error(command.reason);
+  return {
+    ack: () => undefined,
+    retry: () => new quorate.Retry({ after: command.after_ms, reason: command.reason }),
+    snooze: () => new quorate.Snooze(command.after_ms),
+    park: () => new quorate.Park(command.reason),
+    reply: () => job.reply(command.value),
+    commit: () => command.steps.reduce(addStep, job.transaction()),
+  }[command.outcome]();
+}
+
+async function sagaStep(next, job) {
+  emit({ job: describe(job) });
+  const key = job.value.order;
+  const seen = await client.kv.get(key, { codec: quorate.text });
+  await sleep(50);
+  return job
+    .transaction()
+    .requireUnchanged(key, seen)
+    .put(key, `${seen?.value ?? ''}typescript;`, { codec: quorate.text })
+    .publish(client.queue(next), job.value);
+}
+
+const commands = {
+  create: (command) =>
+    queueOf(command).create({ subscription: { order: command.order, lease: command.lease_ms } }),
+  stats: async (command) => pick(await queueOf(command).stats(), 'length', 'ready', 'leased', 'parked'),
+  async get({ key }) {
+    const entry = await client.kv.get(key, { codec: quorate.bytes });
+    return entry && { value: toBase64(entry.value), version: entry.version };
+  },
+  async producer(command) {
+    producer = await queueOf(command).producer({ session: command.session });
+    return producer.lastSeq;
+  },
+  async publish({ queue, codec, messages }) {
+    const to = producer ?? queueOf({ queue, codec });
+    const values = messages.map(({ value }) => (codec === 'bytes' ? fromBase64(value) : value));
+    const sent =
+      values.length === 1
+        ? Promise.all([to.publish(values[0], optionsOf(messages[0]))])
+        : to.publishMany(values, { each: (_, index) => optionsOf(messages[index]) });
+    const results = await sent.catch((error) => error.results ?? [error]);
+    return results.map((it) => (it instanceof Error ? failure(it) : pick(it, 'position', 'duplicate')));
+  },
+  send({ messages }) {
+    for (const message of messages) void producer.publish(message.value, optionsOf(message));
+  },
+  async consumer(command) {
+    consumer = await queueOf(command).consumer(pick(command, 'subscription', 'prefetch'));
+  },
+  async next(command) {
+    const signal = AbortSignal.timeout(command.wait_ms);
+    let delivery;
+    try {
+      delivery = await consumer.receive({ signal });
+      held.set(Number(delivery.token), delivery);
+      return describe(delivery);
+    } catch (error) {
+      if (error === signal.reason) return null;
+      if (!(error instanceof quorate.DecodeError)) throw error;
+      await delivery.park(error.message);
+      return { undecodable: delivery.position };
+    }
+  },
+  settle: ({ token, outcome, after_ms: after, reason }) =>
+    held.get(token)[outcome]({ retry: { after, reason }, snooze: after, park: reason }[outcome]),
+  extend: (command) => held.get(command.token).extend({ by: command.by_ms }),
+  async commit({ steps }) {
+    const { published, versions } = await steps.reduce(addStep, client.transaction()).commit();
+    return { positions: published.map((it) => it.position), versions };
+  },
+  request: (command) => queueOf(command).request(command.value, { timeout: command.wait_ms }),
+  worker(command) {
+    const options = {
+      ...pick(command, 'concurrency', 'prefetch'),
+      sessionTimeout: command.session_timeout_ms,
+    };
+    queueOf(command).worker(command.saga_next ? (job) => sagaStep(command.saga_next, job) : remote, options);
+  },
+  finish: (command) => jobs.get(command.token)(command),
+  close: () => client.close(),
+};
+
+const run = async (command) => ({ ok: (await commands[command.op](command)) ?? null });
+
+for await (const line of createInterface({ input: process.stdin })) {
+  if (client) {
+    emit(await run(JSON.parse(line)).catch(failure));
+  } else {
+    const { timeout_ms: timeout, ...options } = JSON.parse(line);
+    client = new quorate.Client({ ...options, timeout });
+  }
+}

@@ -1,0 +1,1 @@
+"""Runs the servers and the drivers, and inspects the servers without a client."""

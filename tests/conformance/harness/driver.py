@@ -1,0 +1,169 @@
+"""A driver process. README.md describes the protocol."""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from queue import Empty, SimpleQueue
+
+import pytest
+
+from .common import ENVIRONMENT, PATIENCE, b64
+
+DRIVERS = Path(__file__).parents[1] / "drivers"
+NATIVE = Path(os.environ.get("QUORATE_NATIVE_DIR", DRIVERS.parents[2] / "target/debug"))
+LANGUAGES = {
+    "rust": [NATIVE / "quorate-conformance"],
+    "python": [sys.executable, DRIVERS / "python/driver.py"],
+    "asyncio": [sys.executable, DRIVERS / "python/driver.py", "--asyncio"],
+    "typescript": ["node", DRIVERS / "typescript/driver.mjs"],
+}
+WRONG = {
+    name: [sys.executable, DRIVERS / "wrong.py", name, *LANGUAGES["rust"]]
+    for name in ("drops-publish", "reads-ahead", "hides-stale")
+}
+
+
+class ClientError(Exception):
+    def __init__(self, fields):
+        super().__init__(fields)
+        self.fields, self.reason = fields, fields["reason"]
+
+
+@contextmanager
+def fails(*reasons):
+    """Expects an error of the client. Yields a dict that then has its fields."""
+    fields = {}
+    with pytest.raises(ClientError) as caught:
+        yield fields
+    fields.update(caught.value.fields)
+    assert fields["reason"] in reasons, fields
+    assert fields["message"]
+    assert fields["action"]
+
+
+def messages(values):
+    return [{"value": value} for value in values]
+
+
+def receipts(positions):
+    return [{"position": position, "duplicate": False} for position in positions]
+
+
+def publish(queue, value):
+    return {"op": "publish", "queue": queue.name, "message": {"value": value}}
+
+
+def put(key, value):
+    return {"op": "put", "key": key, "value": b64(value)}
+
+
+def require(key, version):
+    return {"op": "require", "key": key, "version": version}
+
+
+def ack(delivery):
+    return {"op": "ack", "token": delivery["token"]}
+
+
+class Driver:
+    def __init__(self, name, cluster, **options):
+        self.name, pipe = name, subprocess.PIPE
+        self.process = subprocess.Popen((LANGUAGES | WRONG)[name], stdin=pipe, stdout=pipe, env=ENVIRONMENT)
+        self.answers, self.jobs, self.cancelled = SimpleQueue(), SimpleQueue(), SimpleQueue()
+        threading.Thread(target=self._read, daemon=True).start()
+        endpoints = [f"http://{node.client}" for node in cluster.nodes]
+        self._write({"endpoints": endpoints, "namespace": "default", "timeout_ms": PATIENCE * 1000} | options)
+
+    def _write(self, value):
+        self.process.stdin.write(json.dumps(value).encode() + b"\n")
+        self.process.stdin.flush()
+
+    def _read(self):
+        inboxes = {"ok": self.answers, "error": self.answers, "job": self.jobs, "cancelled": self.cancelled}
+        with self.process.stdout as lines:
+            for line in lines:
+                if line.endswith(b"\n"):  # a kill can cut the last line
+                    [(kind, value)] = json.loads(line).items()
+                    inboxes[kind].put(ClientError(value) if kind == "error" else value)
+        for inbox in inboxes.values():
+            inbox.put(EOFError(f"the {self.name} driver has exited"))
+
+    def take(self, inbox):
+        try:
+            value = inbox.get(timeout=PATIENCE + 5)
+        except Empty:
+            raise TimeoutError(f"the {self.name} driver is silent") from None
+        if isinstance(value, Exception):
+            raise value
+        return value
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        with suppress(BrokenPipeError):
+            self.process.stdin.close()
+
+    def close(self):
+        """Closes the client, which must let the process exit."""
+        self.call("close")
+        self.process.stdin.close()
+        assert self.process.wait(PATIENCE) == 0
+
+    def begin(self, op, **arguments):
+        self._write({"op": op} | arguments)
+
+    def answer(self):
+        return self.take(self.answers)
+
+    def call(self, op, **arguments):
+        self.begin(op, **arguments)
+        return self.answer()
+
+    def producer(self, queue):
+        """Opens the session that is named after the queue."""
+        return self.call("producer", queue=queue.name, session=queue.name)
+
+    def publish_many(self, queue, batch, codec="json"):
+        return self.call("publish", queue=queue.name, codec=codec, messages=batch)
+
+    def publish(self, queue, value, codec="json", **fields):
+        [result] = self.publish_many(queue, [{"value": value} | fields], codec)
+        if "error" in result:
+            raise ClientError(result["error"])
+        return result
+
+    def consumer(self, queue, **options):
+        self.call("consumer", queue=queue.name, **{"subscription": "default", "prefetch": 16} | options)
+
+    def next(self):
+        delivery = self.call("next", wait_ms=PATIENCE * 1000)
+        assert delivery, "nothing was delivered"
+        return delivery
+
+    def is_idle(self):
+        return self.call("next", wait_ms=100) is None
+
+    def settle(self, delivery, outcome="ack", **options):
+        self.call("settle", token=delivery["token"], outcome=outcome, **options)
+        return delivery
+
+    def extend(self, delivery, by_ms):
+        self.call("extend", token=delivery["token"], by_ms=by_ms)
+
+    def commit(self, *steps):
+        return self.call("commit", steps=steps)
+
+    def worker(self, queue, **options):
+        defaults = {"concurrency": 4, "prefetch": 4, "session_timeout_ms": PATIENCE * 1000}
+        self.call("worker", queue=queue.name, **defaults | options)
+
+    def job(self):
+        return self.take(self.jobs)
+
+    def finish(self, job, outcome="ack", **options):
+        self.call("finish", token=job["token"], outcome=outcome, **options)
+        return job
