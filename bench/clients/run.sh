@@ -26,8 +26,10 @@ measure() {
     [[ $1 == quorate ]] || address=amqp://127.0.0.1:$rabbitmq_port
     for language in Python TypeScript; do
         program=(node "$bench/clients/node.mjs")
-        [[ $language == TypeScript ]] || program=("$root/target/python/venv/bin/python" "$bench/clients/python.py")
-        timeout --foreground $((2 * seconds + 600)) "${program[@]}" "$1" "$address" "$2" --seconds "$seconds" |
+        [[ $language == TypeScript ]] ||
+            program=("$root/target/python/venv/bin/python" "$bench/clients/python.py")
+        timeout --foreground $((2 * seconds + 600)) \
+            "${program[@]}" "$1" "$address" "$2" --seconds "$seconds" |
             jq -ce --arg language "$language" --arg broker "$1" --arg mode "$2" '$ARGS.named + .' |
             tee -a "$scratch/results" >&2 || exit 1
     done
