@@ -41,14 +41,12 @@ def test_bad_settings_change_nothing(cluster, client):
     assert pick(queue.http("GET", "/subscriptions/default")["settings"], "order", "lease_ms") == ("key", 1500)
 
 
-@pytest.mark.full
-@pytest.mark.xfail(strict=True, reason="the server does not end the stream of an idle consumer")
 def test_a_consumer_reports_that_its_queue_was_deleted(cluster, client):
     queue = Queue(cluster)
     client.consumer(queue)
     queue.http("DELETE", "")
     with fails("UNKNOWN_QUEUE"):
-        client.call("next", wait_ms=2000)
+        client.next()
 
 
 def test_a_client_stays_in_its_namespace(cluster, start, language):

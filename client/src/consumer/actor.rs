@@ -150,7 +150,8 @@ impl Actor {
         loop {
             self.todo.wake();
             let send = self.todo.has_next();
-            let room = self.shared.has_room(self.opener.attach.credit);
+            // An answer may be behind messages that the application will never take.
+            let room = self.todo.is_awaited() || self.shared.has_room(self.opener.attach.credit);
             tokio::select! {
                 biased;
                 response = stream.responses.message(), if room => {
@@ -212,8 +213,7 @@ impl Actor {
     fn next(&mut self) -> Option<Request> {
         let mut next = self.todo.next();
         if let Some(Request::Settle(settle)) = &mut next {
-            let is_awaited = !self.todo.waiters.is_empty() || self.todo.detaching.is_some();
-            settle.with_next &= !is_awaited && self.shared.has_credit(self.opener.attach.credit);
+            settle.with_next &= !self.todo.is_awaited() && self.shared.has_credit(self.opener.attach.credit);
         }
         next
     }
@@ -392,6 +392,10 @@ impl Todo {
     /// The session ends when every settle has its answer.
     fn wants_detach(&self) -> bool {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
+    }
+
+    fn is_awaited(&self) -> bool {
+        !self.waiters.is_empty() || self.detaching.is_some()
     }
 
     fn is_idle(&self) -> bool {

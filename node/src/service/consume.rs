@@ -250,9 +250,12 @@ impl<E> Session<E> {
             if buggify("node/consume/stop_reading") {
                 return Unavailable::NoQuorum.into();
             }
+            // Reserved first, so that the writer has a detach before it hears that the session has ended.
+            let Ok(place) = ordered.reserve().await else { return std::future::pending().await };
             let item = self.take(request).await.unwrap_or_else(|e| InOrder::Fails(Ended::Service(e.into())));
             let last = matches!(item, InOrder::Detach(_) | InOrder::Fails(_));
-            if ordered.send(item).await.is_err() || last {
+            place.send(item);
+            if last {
                 return std::future::pending().await; // the writer has the last word
             }
         }
@@ -334,7 +337,7 @@ impl<E> Session<E> {
                     }
                     Some(Notification::Ended) => {
                         // The end that this stream asked for is answered first.
-                        while let Some(item) = in_order.recv().await {
+                        while let Ok(item) = in_order.try_recv() {
                             if self.answer(item, &mut gone).await? {
                                 return Ok(());
                             }

@@ -1,0 +1,34 @@
+use std::time::Duration;
+
+use quorate_client::{Error, Reason, Start, SubscriptionSettings};
+use quorate_testing::TestCluster;
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+#[tokio::test]
+async fn an_idle_consumer_learns_that_its_subscription_was_deleted() -> Outcome {
+    let cluster = TestCluster::start().await;
+    let (client, settings) = (cluster.client(), SubscriptionSettings::default());
+    client.queues().create("q", settings.clone()).await?;
+    client.subscriptions("q").create("s", &settings, Start::Earliest).await?;
+    let mut consumer = client.queue::<u32>("q").consumer().subscription("s").attach().await?;
+    client.subscriptions("q").delete("s").await?;
+    let next = tokio::time::timeout(Duration::from_secs(20), consumer.next()).await?;
+    let error = Error::from(next.and_then(Result::err).ok_or("no error")?);
+    assert_eq!(error.reason(), Some(&Reason::UnknownSubscription));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_auto_acknowledging_consumer_detaches_with_unread_messages() -> Outcome {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    client.queues().create("q", SubscriptionSettings { auto_ack: true, ..Default::default() }).await?;
+    let queue = client.queue::<u32>("q");
+    (0..100_u32).fold(client.transaction(), |all, number| all.publish(&queue, number)).commit().await?;
+    let mut consumer = queue.consumer().attach().await?;
+    assert_eq!(consumer.next().await.ok_or("no message")??.value, 0);
+    consumer.detach().await?;
+    assert_eq!(client.queues().stat("q", "").await?.consumers, 0);
+    Ok(())
+}
