@@ -41,7 +41,9 @@ const BEGINNINGS: [&str; 10] = [
 ];
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
-const BY_HAND: [(&str, &str); 7] = [
+const BY_HAND: [(&str, &str); 9] = [
+    ("bench/workflow.sh", "bench/workflow.sh"),
+    ("bench/clients/run.sh", "bench/clients/run.sh"),
     ("bench/http.sh", "bench/http.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
     ("bench/compare.sh", "bench/compare.sh"),

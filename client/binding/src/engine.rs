@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_client::Error;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
@@ -21,6 +22,8 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
+    /// Held during a call. The thread waits for it when it wakes, so that it sends a batch as one request.
+    calling: Arc<Mutex<()>>,
 }
 
 /// A call after its first step.
@@ -48,7 +51,13 @@ impl Engine {
 
     fn start(options: &str) -> Result<Self, Error> {
         let failed = |error| Error::Config(format!("cannot start the client's thread: {error}"));
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let calling = Arc::new(Mutex::new(()));
+        let call = calling.clone();
+        let runtime = Builder::new_current_thread()
+            .on_thread_unpark(move || drop(call.lock()))
+            .enable_all()
+            .build()
+            .map_err(failed)?;
         let (handle, closed, logs) = (runtime.handle().clone(), CancellationToken::new(), Logs::default());
         let client = {
             let _entered = handle.enter();
@@ -57,7 +66,7 @@ impl Engine {
         let (until, subscriber) = (closed.clone().cancelled_owned(), logs.subscriber());
         let run = move || tracing::subscriber::with_default(subscriber, || runtime.block_on(until));
         std::thread::Builder::new().name("quorate".into()).spawn(run).map_err(failed)?;
-        Ok(Self { state: Arc::new(State::new(client, logs)), runtime: handle, closed })
+        Ok(Self { state: Arc::new(State::new(client, logs)), runtime: handle, closed, calling })
     }
 
     /// Starts a call. It must not run at the same time as [`Engine::close`].
@@ -65,7 +74,7 @@ impl Engine {
         if self.closed.is_cancelled() {
             return Started::Done(closed());
         }
-        let _entered = self.runtime.enter();
+        let _entered = (self.runtime.enter(), self.calling.lock());
         let finish = |result: Result<Reply, Error>| result.unwrap_or_else(|error| failure::reply(&error));
         let mut call = match ops::start(self.state.clone(), op, arguments, data) {
             Ok(call) => call,

@@ -182,13 +182,16 @@ pub(super) async fn settle(state: Arc<State>, (id, leases, how): (u64, Vec<Lease
     Ok(failures(join_all(leases.into_iter().map(one)).await.into_iter().flatten()))
 }
 
-/// Does not wait for the server: `flush` and `close` report a failure.
-pub(super) async fn settle_later(state: Arc<State>, (id, lease, how): (u64, Lease, Settlement)) -> Answer {
-    let outcome = Outcome::from(how);
-    if let Some(delivery) = state.consumers.get(id)?.claim(lease, &outcome).await? {
-        delivery.settle_later(outcome);
+/// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the others.
+pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)) -> Answer {
+    let (open, mut failed) = (state.consumers.get(id)?, Vec::new());
+    for lease in leases {
+        match open.claim(lease, &Outcome::Ack).await {
+            Ok(delivery) => delivery.into_iter().for_each(Delivery::ack_later),
+            Err(error) => failed.push(FailedSettle { position: lease.0.0, token: lease.1.0, error }),
+        }
     }
-    Ok(nothing(()))
+    Ok(failures(failed))
 }
 
 pub(super) async fn extend(state: Arc<State>, (id, lease, by): (u64, Lease, Option<Millis>)) -> Answer {

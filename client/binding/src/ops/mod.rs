@@ -56,7 +56,7 @@ pub(crate) fn start(
         "consumer.take" => now(consumer::take(&state, parse(json)?)),
         "consumer.wait" => consumer::wait(state, parse(json)?).boxed(),
         "consumer.settle" => consumer::settle(state, parse(json)?).boxed(),
-        "consumer.settle_later" => consumer::settle_later(state, parse(json)?).boxed(),
+        "consumer.ack_later" => consumer::ack_later(state, parse(json)?).boxed(),
         "consumer.extend" => consumer::extend(state, parse(json)?).boxed(),
         "consumer.flush" => consumer::flush(state, parse(json)?).boxed(),
         "consumer.close" => consumer::close(state, parse(json)?).boxed(),

@@ -1,12 +1,11 @@
 """Settles a consumer's messages."""
 
-import json
 from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, overload
 
 from ._codec import T
 from ._message import Received
-from ._wire import millis
+from ._wire import dump, millis
 from .errors import SettleError, _from_wire, _partial
 from .options import Duration
 
@@ -23,10 +22,14 @@ class BaseDelivery(Received[T]):
 
     def ack_nowait(self) -> None:
         """Acknowledges in the background. The consumer's `flush` and `close` raise a failure."""
-        consumer, row, self._settled = self._source, self._row, True
-        op = consumer._link.post("consumer.settle_later", f'[{consumer._id},["{row[0]}","{row[1]}"],"ack"]')
-        if op.call is None and not op.ok:
-            op.value()
+        self._settled = True
+        if failed := self._ack_later([self._row[:2]]):
+            raise _from_wire(failed[0]["error"])
+
+    def _ack_later(self, leases: list[Any]) -> list[dict[str, Any]]:
+        op = self._source._link.post("consumer.ack_later", dump((self._source._id, leases)))
+        failed: list[dict[str, Any]] = op.value() if op.call is None else []
+        return failed
 
     async def _settle(self, how: object) -> None:
         self._settled = True
@@ -60,22 +63,15 @@ class BaseBatch(Sequence[D]):
 
     def ack_nowait(self) -> None:
         """Like `ack`, in the background. The consumer's `flush` and `close` raise a failure."""
-        consumer = self._deliveries[0]._source
-        consumer._link.check()
-        call, head = consumer._link.engine.call, f'[{consumer._id},["'
-        failed = []
-        for delivery in self._deliveries:
-            if not delivery._settled:
-                row, delivery._settled = delivery._row, True
-                reply = call("consumer.settle_later", f'{head}{row[0]}","{row[1]}"],"ack"]', b"")
-                if type(reply) is tuple and not reply[0]:
-                    failed.append({"position": row[0], "error": json.loads(reply[1])})
-        raise_failures(failed)
+        raise_failures(self._deliveries[0]._ack_later(self._claim()))
 
     async def _ack(self) -> None:
         consumer = self._deliveries[0]._source
+        failed, _ = await consumer._link.call("consumer.settle", (consumer._id, self._claim(), "ack"))
+        raise_failures(failed)
+
+    def _claim(self) -> list[Any]:
         leases = [delivery._row[:2] for delivery in self._deliveries if not delivery._settled]
         for delivery in self._deliveries:
             delivery._settled = True
-        failed, _ = await consumer._link.call("consumer.settle", (consumer._id, leases, "ack"))
-        raise_failures(failed)
+        return leases
