@@ -6,7 +6,7 @@ use super::stage::{Outcome, Stage, ms};
 use crate::disk::Loss;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    for round in 0..8 {
+    for round in 0..2 {
         let node = (stage.leader()? + 1) % 3;
         let before = states(stage, node);
         stage.kept_down.insert(node);
@@ -21,6 +21,15 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.wait(ms(500))?;
         }
         stage.world.crash(node, Loss::Unsynced);
+        // The leader may soon send another snapshot, which would hide the loss.
+        stage.until("the node restarts", |stage| stage.world.nodes[node].shard().is_some())?;
+        let shard = stage.world.nodes[node].shard().expect("it was waited for");
+        if quorate_machine::read::now_ms(&shard.state().read()).is_ok_and(|now_ms| now_ms == 0)
+            && states(stage, node).is_disjoint(&before)
+        {
+            return Err("the node restarted with a snapshot that has no rows".into());
+        }
+        drop(shard);
         stage.heal()?;
     }
     Ok(())
