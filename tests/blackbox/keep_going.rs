@@ -134,6 +134,7 @@ fn in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
 }
 
 #[test]
+#[ignore = "full tier: slow; the conformance suite kills leaders in every run"]
 fn a_producer_and_a_worker_go_on_while_the_leader_changes_twenty_times() {
     let mut cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(60));

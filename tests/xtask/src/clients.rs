@@ -14,8 +14,9 @@ pub fn lint() -> bool {
     check(PYTHON, "lint") & check(TYPESCRIPT, "lint")
 }
 
+/// Needs [`build`].
 pub fn test() -> bool {
-    build() && check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test")
+    check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test")
 }
 
 pub fn full() -> bool {
@@ -24,7 +25,7 @@ pub fn full() -> bool {
 }
 
 /// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
-fn build() -> bool {
+pub fn build() -> bool {
     step("native modules", || cargo("build --workspace --exclude xtask --locked --lib --bins --tests", &[]))
 }
 

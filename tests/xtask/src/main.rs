@@ -36,7 +36,7 @@ fn main() -> ExitCode {
         ["check"] => tiers::check(),
         ["test", filters @ ..] => tiers::test(filters),
         ["full"] => tiers::full(),
-        ["clients"] => clients::test(),
+        ["clients"] => clients::build() && clients::test(),
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
         ["verify"] => lint::lint() && tiers::test(&[]),

@@ -34,10 +34,18 @@ pub fn test(filters: &[&str]) -> bool {
         build(PRODUCT) && step("product tests", || tests(PRODUCT)),
         // Only nextest leaves them out.
         !filters.is_empty() || !has_nextest() || step("doc tests", doc_tests),
-        !filters.is_empty() || clients::test(),
+        !filters.is_empty() || clients::build() && clients_while_the_simulator_builds(),
         build(SIMULATOR) && step("simulator tests", || tests(SIMULATOR)),
     ];
     !done.contains(&false)
+}
+
+/// The clients' tests mostly wait.
+fn clients_while_the_simulator_builds() -> bool {
+    std::thread::scope(|scope| {
+        scope.spawn(|| build(SIMULATOR));
+        clients::test()
+    })
 }
 
 /// Everything that `test` leaves out.
