@@ -150,7 +150,6 @@ impl Actor {
         loop {
             self.todo.wake();
             let send = self.todo.has_next();
-            // An answer may be behind messages that the application will never take.
             let room = self.todo.is_awaited() || self.shared.has_room(self.opener.attach.credit);
             tokio::select! {
                 biased;
@@ -394,6 +393,7 @@ impl Todo {
         self.detaching.is_some() && !self.detach_sent && self.settles.is_empty()
     }
 
+    /// Whether the application waits for an answer, which may be behind messages that it never takes.
     fn is_awaited(&self) -> bool {
         !self.waiters.is_empty() || self.detaching.is_some()
     }
