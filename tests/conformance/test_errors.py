@@ -1,6 +1,5 @@
 """P11 clear errors. `fails` also checks that each error has a message and an action."""
 
-import pytest
 from harness.common import pick
 from harness.driver import fails, publish
 from harness.queue import Queue
