@@ -92,7 +92,10 @@ impl Cluster {
     /// Looks at the pages of all nodes: Prometheus 2.42 says nothing of a series that is there twice.
     pub async fn each_series_comes_once(&self) {
         for node in &self.nodes {
-            let page = get(node.http_port, "/metrics").await.expect("its figures");
+            // A node that has just restarted has few metrics.
+            let is_member = |page: &String| page.contains(r#"quorate_ready{check="member"} 1"#);
+            let metrics = async || get(node.http_port, "/metrics").await.into_iter().find(is_member);
+            let page = until("the metrics of a member", START_MAX, metrics).await;
             let mut seen = BTreeSet::new();
             for line in page.lines().filter(|line| !line.starts_with('#')) {
                 let (series, _) = line.rsplit_once(' ').expect("a series and its value");
