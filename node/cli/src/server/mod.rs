@@ -1,6 +1,8 @@
 //! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
 pub(super) mod dev;
+mod fallback;
+mod flags;
 mod http;
 mod jwks;
 mod log;

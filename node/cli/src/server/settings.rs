@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 46] = [
+pub(crate) const KEYS: [&str; 47] = [
     "name",
     "data-dir",
     "client-addr",
@@ -26,6 +26,7 @@ pub(crate) const KEYS: [&str; 46] = [
     "idempotency-window",
     "advertise-client-addr",
     "advertise-peer-addr",
+    "peer-fallback-host",
     "bootstrap",
     "join",
     "rejoin",
