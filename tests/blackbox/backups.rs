@@ -245,3 +245,26 @@ fn a_backup_of_the_first_version_is_restored() {
     assert_eq!(cluster.quorate(&["receive", "orders", "--count", "2", "--body"]).ok().stdout, "two\nthree\n");
     assert_eq!(cluster.json(&["kv", "get", "order/1"])["value"], "paid");
 }
+
+#[test]
+fn a_backup_is_read_from_a_store_that_ignores_range() {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    let cluster = Cluster::start(1, &[]);
+    let file = cluster.path("whole.backup");
+    cluster.quorate(&["cluster", "backup", &file]).ok();
+    let backup = std::fs::read(file).expect("the backup");
+    let store = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoint = format!("http://{}", store.local_addr().expect("its address"));
+    std::thread::spawn(move || {
+        for mut client in store.incoming().flatten() {
+            BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+            let head =
+                format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", backup.len());
+            let _ = client.write_all(&[head.as_bytes(), &backup].concat());
+        }
+    });
+    let verify = cluster.command(&["backup", "verify", "s3://backups/whole.backup"]);
+    let env = S3::env_for(&endpoint);
+    env.iter().fold(verify, |command, (name, value)| command.env(name, value.as_ref())).run().ok();
+}

@@ -31,8 +31,13 @@ impl S3 {
 
     /// What a process needs in its environment.
     pub fn env(&self) -> Vec<(String, String)> {
+        Self::env_for(&self.endpoint)
+    }
+
+    /// The same for any store.
+    pub fn env_for(endpoint: &str) -> Vec<(String, String)> {
         let all = [
-            ("AWS_ENDPOINT", self.endpoint.as_str()),
+            ("AWS_ENDPOINT", endpoint),
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_ACCESS_KEY_ID", "id"),
             ("AWS_SECRET_ACCESS_KEY", "secret"),

@@ -3,17 +3,23 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, stream};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, AwsCredentialProvider};
+use futures::{Stream, TryStreamExt as _};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::path::Path;
-use object_store::{CredentialProvider, ObjectStore as _, ObjectStoreExt as _, WriteMultipart};
+use object_store::{
+    ClientConfigKey, CredentialProvider, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
+};
 
 /// Bytes of one request, so that each has a deadline of its own.
 const PART_BYTES: u64 = 8 << 20;
 /// Half of the parts that S3 takes for an object: the length of a backup is only estimated.
 const PARTS_MAX: u64 = 5_000;
+
+/// Deadline of a whole download. It fails much sooner if no bytes arrive.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An object, or a folder of them.
 pub(super) struct Object {
@@ -23,10 +29,14 @@ pub(super) struct Object {
 
 impl Object {
     pub(super) fn at(bucket: &str, key: &str) -> io::Result<Self> {
+        Self::with(AmazonS3Builder::from_env(), bucket, key)
+    }
+
+    fn with(builder: AmazonS3Builder, bucket: &str, key: &str) -> io::Result<Self> {
         super::install_crypto();
         check_settings(bucket).map_err(io::Error::other)?;
         // Some stores lack the bulk delete request.
-        let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_disable_bulk_delete(true);
+        let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
         let credentials = Checked(builder.clone().build()?.credentials().clone());
         let store = builder.with_credentials(Arc::new(credentials)).build()?;
         Ok(Self { store, path: Path::parse(key).map_err(io::Error::other)? })
@@ -38,12 +48,22 @@ impl Object {
         Ok(WriteMultipart::new_with_chunk_size(upload, PART_BYTES.max(bytes / PARTS_MAX) as usize))
     }
 
-    pub(super) async fn read(self) -> io::Result<impl Stream<Item = io::Result<Bytes>>> {
-        let size = self.store.head(&self.path).await?.size;
-        Ok(stream::iter((0..size).step_by(PART_BYTES as usize)).then(move |from| {
-            let (store, path) = (self.store.clone(), self.path.clone());
-            async move { Ok(store.get_range(&path, from..size.min(from + PART_BYTES)).await?) }
-        }))
+    /// Downloads an object in one request, because some stores mishandle `Range`. Only resuming a broken
+    /// download needs it.
+    pub(super) async fn read(
+        bucket: &str,
+        key: &str,
+    ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + use<>> {
+        let [whole, silence] =
+            [ClientConfigKey::Timeout, ClientConfigKey::ReadTimeout].map(AmazonS3ConfigKey::Client);
+        let builder = AmazonS3Builder::from_env();
+        let timeout = builder.get_config_value(&silence).or_else(|| builder.get_config_value(&whole));
+        let builder = builder
+            .with_config(silence, timeout.unwrap_or_else(|| "30s".into()))
+            .with_config(whole, format!("{}s", DOWNLOAD_TIMEOUT.as_secs()))
+            .with_retry(RetryConfig { retry_timeout: DOWNLOAD_TIMEOUT, ..RetryConfig::default() });
+        let Self { store, path } = Self::with(builder, bucket, key)?;
+        Ok(store.get(&path).await?.into_stream().map_err(io::Error::from))
     }
 
     pub(super) async fn names(&self) -> io::Result<Vec<String>> {

@@ -74,7 +74,7 @@ impl Place {
             io::Result::Ok(match place {
                 Self::Pipe => file::read(tokio::io::stdin()).boxed(),
                 Self::File(path) => file::read(tokio::fs::File::open(path).await?).boxed(),
-                Self::S3 { bucket, key } => Object::at(&bucket, &key)?.read().await?.boxed(),
+                Self::S3 { bucket, key } => Object::read(&bucket, &key).await?.boxed(),
             })
         };
         stream::once(opened).try_flatten().map_err(move |e| format!("failed to read {name}: {e}")).boxed()
