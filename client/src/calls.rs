@@ -8,12 +8,14 @@ use futures::future::BoxFuture;
 use http::uri::PathAndQuery;
 use prost::Message;
 use quorate_proto::unary::{Encoded, Unary};
+use quorate_proto::v1;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::{Request, Status};
 
 use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
-use crate::error::Error;
+use crate::credentials::{Credentials, Given};
+use crate::error::{Error, Reason};
 use crate::router::{Failed, Router};
 
 /// See the module. The type of a request says which method it is for.
@@ -40,6 +42,30 @@ impl Caller {
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self.at_leader(self.deadline(), Call::of(&request)).await.map_err(Failed::of_change)?;
         decode(answer).map_err(Error::unknown)
+    }
+
+    /// [`Caller::change`] for a request that registers `credentials`. If the answer is lost, they are tried:
+    /// a repetition cannot tell, since creating the first user locks its creator out.
+    pub(crate) async fn register<Q: Unary>(
+        &self,
+        request: Q,
+        credentials: Option<Given>,
+    ) -> Result<(), Error> {
+        let Err(error) = self.change(request).await else { return Ok(()) };
+        let is_proof = match credentials {
+            // The user may have had this password before.
+            Some(Given::Password(..)) => error.reason() == Some(&Reason::Unauthenticated),
+            Some(_) => error.reason().is_some(),
+            None => false,
+        };
+        if is_proof && matches!(error, Error::Unknown { .. }) {
+            let router = Arc::new(self.router.with_credentials(Credentials::new(credentials)?));
+            let me = Self { router, ..self.clone() }.read(v1::WhoAmIRequest {}).await;
+            if me.is_ok_and(|me| me.user.is_some() && !me.certificate) {
+                return Ok(());
+            }
+        }
+        Err(error)
     }
 
     /// Asks the leader something.

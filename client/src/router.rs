@@ -118,6 +118,12 @@ impl Router {
         Self { connector, headers, random, known: Mutex::new(known) }
     }
 
+    /// A router to the same cluster with other credentials.
+    pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
+        let addresses = self.known.lock().addresses.clone();
+        Self::new(addresses, self.connector.clone(), credentials, self.random.clone())
+    }
+
     pub(crate) fn random(&self) -> &dyn Random {
         &*self.random
     }

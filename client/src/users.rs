@@ -8,6 +8,7 @@ use quorate_proto::v1;
 use sha2::{Digest as _, Sha256};
 
 use crate::calls::Caller;
+use crate::credentials::Given;
 use crate::error::Error;
 use crate::settings::millis;
 
@@ -230,13 +231,15 @@ impl Users {
     /// [`Error::Refused`] with reason `USER_EXISTS`, `INVALID`, `PERMISSION_DENIED`, `LIMIT_REACHED`, or
     /// `LAST_ADMIN` if the first user is not an administrator; [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, user: NewUser) -> Result<(), Error> {
+        let token = user.token.as_ref().map(|(_, token)| Given::Token(token.as_str().into()));
+        let password = user.password.clone().map(|password| Given::Password(name.into(), password));
         let request = v1::CreateUserRequest {
             name: name.to_owned(),
             password: user.password.unwrap_or_default(),
             grants: user.grants.into_iter().map(|grant| self.to_wire(grant)).collect(),
             token: user.token.map(|(name, token)| token.to_wire(&name)),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.register(request, token.or(password)).await
     }
 
     /// Adds permissions to a user.
@@ -311,8 +314,9 @@ impl Users {
         token: &Token,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
+        let credentials = Some(Given::Token(token.as_str().into()));
         let (user, token, ttl_ms) = (user.to_owned(), Some(token.to_wire(name)), millis("ttl", ttl)?);
-        self.calls.change(v1::CreateTokenRequest { user, token, ttl_ms }).await.map(drop)
+        self.calls.register(v1::CreateTokenRequest { user, token, ttl_ms }, credentials).await
     }
 
     /// Revokes a token. Streams that were opened with it end within 2 s.

@@ -36,7 +36,7 @@ impl To {
         if let Some(path) = &self.to {
             let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
             let written =
-                file.and_then(|mut file| file.write_all(format!("{}\n", token.as_str()).as_bytes()));
+                file.and_then(|mut file| writeln!(file, "{}", token.as_str()).and_then(|()| file.sync_all()));
             written.map_err(|e| {
                 Failure::new(format!("failed to write {}: {e}", path.display()), "choose another --to")
             })?;
@@ -52,7 +52,11 @@ impl To {
             (None, Format::Json) => print_json(&json!({ "token": token.as_str() }))?,
             (None, Format::Table) => print_line(token.as_str())?,
         }
-        Ok(done?)
+        let action = "keep this token: it may be valid. Try it with `quorate whoami --token-file FILE` before \
+                      you repeat the command";
+        done.map_err(
+            |error| if is_lost { error.into() } else { Failure { action: action.into(), ..error.into() } },
+        )
     }
 }
 

@@ -1,0 +1,49 @@
+//! Registering credentials reports its true outcome although the answer is lost.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::BoxFuture;
+use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, Grant, NewUser, TcpConnector};
+
+use crate::harness::{Cluster, runtime, s};
+
+/// The first connection delivers requests, but no answers.
+struct DeafOnce(AtomicBool);
+
+impl Connector for DeafOnce {
+    fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        let connecting = TcpConnector.connect(host, port);
+        if self.0.swap(true, Ordering::Relaxed) {
+            return connecting;
+        }
+        Box::pin(async move {
+            let (mut server, (near, mut far)) = (connecting.await?, tokio::io::duplex(1 << 16));
+            tokio::spawn(async move { tokio::io::copy(&mut far, &mut server).await });
+            Ok(Box::new(near) as BoxedIo)
+        })
+    }
+}
+
+fn deaf_once(cluster: &Cluster) -> ClientBuilder {
+    Client::builder().endpoints([cluster.endpoints()]).timeout(s(30)).connector(DeafOnce(false.into()))
+}
+
+#[test]
+fn the_first_administrator_is_reported_as_created_when_the_answer_is_lost() {
+    let cluster = Cluster::start(1, &[]);
+    runtime().block_on(async {
+        let users = deaf_once(&cluster).build().expect("a client").users();
+        let [first, second, third] = [(); 3].map(|()| users.new_token("ada"));
+        let admin = |token| NewUser {
+            token: Some(("t".into(), token)),
+            grants: vec![Grant::admin()],
+            password: None,
+        };
+        users.create("ada", admin(first.clone())).await.expect("created");
+
+        let as_ada = || deaf_once(&cluster).token(first.as_str()).build().expect("a client").users();
+        as_ada().add_token("ada", "second", &second, None).await.expect("added");
+        as_ada().create("ada", admin(third)).await.expect_err("this token was never registered");
+    });
+}
