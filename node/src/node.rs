@@ -29,6 +29,7 @@ use crate::service::access::Proofs;
 use crate::service::access::jwt::{Fetched, Jwt};
 use crate::service::access::passwords::Passwords;
 use crate::service::admission::Admission;
+use crate::service::consume::FINISH_TIMEOUT;
 use crate::service::metrics::Gathered;
 use crate::service::{RateLimiter, Service};
 use crate::shards::Shard;
@@ -165,6 +166,8 @@ impl Node {
     pub async fn drain(&self) {
         self.draining.cancel();
         self.shard.replica.drain(true).await;
+        // Entries in flight are answered once the next leader commits them, which needs the peer port.
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.service.join()).await;
     }
 
     /// Stops the node in the order of the flow: servers, shell, replica, state, log.

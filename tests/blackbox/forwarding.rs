@@ -51,7 +51,7 @@ impl Connector for Tunnel {
     }
 }
 
-fn only(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
+pub fn only(node: &Node, is_open: &Arc<AtomicBool>) -> ClientBuilder {
     let port = node.client_addr.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     Client::builder().endpoints([endpoint(node)]).timeout(s(30)).connector(Tunnel(port, is_open.clone()))
 }

@@ -5,12 +5,12 @@
 //! that stops reading holds only its leases.
 
 mod gone;
+mod messages;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::{Stream, StreamExt as _};
-use quorate_machine::command::{self, Attach, Credit, Detach, Order, Outcome, Settle, SettleRange};
+use quorate_machine::command::{Attach, Credit, Detach, Order, Outcome, Settle, SettleRange};
 use quorate_machine::effect::Lease;
 use quorate_machine::limits::{SESSION_TIMEOUT_MS_DEFAULT, SETTLE_MESSAGES_MAX};
 use quorate_machine::read::{self, Held};
@@ -21,10 +21,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use gone::Gone;
+pub use messages::{Delivery, Event, Request};
 
 use super::error::{CommandError, ConsumeError, Overload, Unavailable};
 use super::send_budget::{LEAST_BYTES, Outgoing, Permit, Ready};
-use super::settle::{Range, settle, split};
+use super::settle::{settle, split};
 use super::traces::Traced;
 use super::{Context, Ended, Service, or_default, reply};
 use crate::shards::Shard;
@@ -33,84 +34,14 @@ use crate::shards::proposal::Pending;
 
 pub use crate::shards::proposal::Urgency;
 
+/// How long a stream may take to answer its settles in flight, when the node stops or loses leadership.
+pub const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Events that wait for the client.
 const EVENTS_WAITING_MAX: usize = 4;
 /// Bodies in one event, in bytes; a single message may be larger.
 const EVENT_BYTES: usize = 256 * 1024;
 /// Requests of one stream that are read and not answered yet.
 const REQUESTS_UNANSWERED_MAX: usize = 256;
-
-/// What a consumer asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
-    /// Settles leases.
-    Settle {
-        /// Chosen by the client, and repeated in the answer.
-        id: u64,
-        /// The leases; none: only the time is asked for.
-        ranges: Vec<Range>,
-        /// [`Urgency::AtOnce`] if anybody waits for the answer. So it is in an order, where other messages
-        /// may wait for these.
-        urgency: Urgency,
-    },
-    /// Replaces the credit.
-    Credit(u32),
-    /// Ends the session.
-    Detach,
-}
-
-/// A message that was leased to the consumer.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Delivery {
-    /// Its position.
-    pub position: u64,
-    /// Names the lease.
-    pub token: u64,
-    /// Counted from 1.
-    pub attempt: u32,
-    /// When it was published, by replicated time in milliseconds.
-    pub published_at_ms: u64,
-    /// How long the lease lasts, in milliseconds.
-    pub lease_left_ms: u64,
-    /// The message, encoded.
-    pub message: Bytes,
-}
-
-/// What a consumer is told.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Event {
-    /// The session is open.
-    Attached {
-        /// Whether it was there already.
-        resumed: bool,
-        /// Settings of the subscription.
-        settings: command::Settings,
-        /// The time here when it was asked for, in milliseconds.
-        now_ms: u64,
-    },
-    /// Messages that the consumer holds now.
-    Deliveries {
-        /// The messages.
-        deliveries: Vec<Delivery>,
-        /// The time here, in milliseconds.
-        now_ms: u64,
-    },
-    /// The answer to a settle.
-    Settled {
-        /// The client's.
-        id: u64,
-        /// What came of it.
-        settled: Settled,
-        /// The time here when the settle was read, in milliseconds.
-        now_ms: u64,
-    },
-    /// The credit in force.
-    Credit(u32),
-    /// A lease that the consumer no longer holds.
-    Revoked(Lease),
-    /// The session is over.
-    Detached,
-}
 
 /// Why no event follows.
 pub type ConsumerEnded<E> = Ended<ConsumeError, E>;
@@ -216,15 +147,21 @@ impl<E> Session<E> {
     async fn run(self, attached: Attached, requests: impl Stream<Item = Result<Request, E>> + Unpin) {
         let news = self.shard.hub.open(self.consumer, self.generation, self.session_timeout);
         let (ordered, in_order) = mpsc::channel(REQUESTS_UNANSWERED_MAX);
-        let ended = tokio::select! {
+        let mut write = std::pin::pin!(self.write(attached, news, in_order));
+        let (ended, is_leaving) = tokio::select! {
             biased;
-            ended = self.write(attached, news, in_order) => ended,
-            why = self.shard.lost_leadership() => Err(why.into()),
-            why = self.service.access_changed(&self.context) => Err(why.into()),
-            () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
-            () = self.events.closed() => Err(Cut::ByClient),
-            cut = self.read(requests, ordered) => Err(cut),
+            ended = &mut write => (ended, false),
+            why = self.shard.lost_leadership() => (Err(why.into()), true),
+            why = self.service.access_changed(&self.context) => (Err(why.into()), false),
+            () = self.service.0.stopping.cancelled() => (Err(Unavailable::ShuttingDown.into()), true),
+            () = self.events.closed() => (Err(Cut::ByClient), false),
+            cut = self.read(requests, ordered) => (Err(cut), false),
         };
+        // The reader is gone, so the writer ends after the last answer. The client repeats unread settles at
+        // the next leader, but cannot learn there what became of those that were proposed here.
+        if is_leaving && matches!(tokio::time::timeout(FINISH_TIMEOUT, write).await, Ok(Ok(()))) {
+            return;
+        }
         if let Err(cut) = ended {
             self.shard.hub.lost(self.consumer, self.generation);
             if let Cut::Because(why) = cut {

@@ -56,11 +56,6 @@ impl Service {
         std::future::pending().await
     }
 
-    /// Returns when the node begins to shut down.
-    pub fn stopping(&self) -> impl Future<Output = ()> + use<> {
-        self.0.stopping.clone().cancelled_owned()
-    }
-
     fn followed(&self) -> Option<&Shard> {
         self.0.shards.get(FIRST).filter(|shard| !shard.leadership.borrow().mine && !self.is_stopping())
     }

@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_raft::transport::BoxedIo;
 use quorate_terms::limits::FRAME_BYTES_MAX;
 use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use super::Forwarded;
@@ -31,6 +32,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// Together they bound the wait for a leader that has gone silent. An idle link sends no pings.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping node still relays the answers to requests in flight.
+const RELAY_AFTER_STOP: Duration = Duration::from_secs(1);
 
 /// A client connection's link to the leader, if it has one. The link closes with that connection.
 #[derive(Default)]
@@ -87,12 +90,8 @@ impl Link {
         Ok(Self { leader, sender, slot })
     }
 
-    /// Sends a request. `stopping` ends the response's body, unless that is complete.
-    pub(super) async fn send(
-        mut self,
-        mut request: Request<Body>,
-        stopping: impl Future<Output = ()> + Send + 'static,
-    ) -> Forwarded {
+    /// Sends a request. `stopping` holds back the rest of its body, and ends the response a little later.
+    pub(super) async fn send(mut self, mut request: Request<Body>, stopping: CancellationToken) -> Forwarded {
         let call = self.slot.call();
         // HTTP/2 requires a scheme and an authority, which the client's request may lack.
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
@@ -100,6 +99,11 @@ impl Link {
             Ok(uri) => *request.uri_mut() = uri,
             Err(_) => return Forwarded::Kept(request),
         }
+        let request = request.map(|body| Body::new(UntilStopping(body, stopping.clone())));
+        let stopping = async move {
+            stopping.cancelled().await;
+            tokio::time::sleep(RELAY_AFTER_STOP).await;
+        };
         match self.sender.try_send_request(request).await {
             Ok(response) => Forwarded::Answered(response.map(|body| Relayed {
                 body,
@@ -108,6 +112,29 @@ impl Link {
             })),
             Err(mut error) => error.take_message().map_or(Forwarded::Lost(Lost), Forwarded::Kept),
         }
+    }
+}
+
+/// A request body that stalls when the node stops. Ending it would pass a truncated body off as complete.
+struct UntilStopping(Body, CancellationToken);
+
+impl http_body::Body for UntilStopping {
+    type Data = Bytes;
+    type Error = tonic::Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if self.1.is_cancelled() { Poll::Pending } else { Pin::new(&mut self.0).poll_frame(cx) }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        self.0.size_hint()
     }
 }
 

@@ -86,7 +86,7 @@ impl Forwarder {
         let link = tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, only_to)).await;
         let Ok(Some(link)) = link else { return Forwarded::Kept(request) };
         self.0.service.meters().forwarded_call();
-        link.send(request, self.0.service.stopping()).await
+        link.send(request, self.0.service.until_stopping()).await
     }
 
     async fn link(&self, connection: &Connection, only_to: Option<String>) -> Option<Link> {

@@ -1,0 +1,56 @@
+//! Planned stops and leadership transfers give consumers no error.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quorate_client::Client;
+use tokio::task::JoinSet;
+
+use crate::forwarding::only;
+use crate::harness::{Cluster, runtime, s, until};
+
+/// Always has a settle in flight. Ends only by a panic.
+async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
+    let queue = client.queue::<u32>("q");
+    client.transaction().publish(&queue, 0_u32).commit().await.expect("published");
+    let mut consumer = queue.consumer().attach().await.expect("attached");
+    loop {
+        let delivery = consumer.next().await.expect("the stream goes on").expect("a delivery");
+        delivery.release().await.expect("the settle has an answer");
+        settled.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn settles_in_flight_are_answered_when_a_node_hands_over() {
+    let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    let (runtime, settled, mut consumers) = (runtime(), Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let _entered = runtime.enter();
+    // Two of these clients are forwarded at any time.
+    for node in cluster.nodes() {
+        let client = only(node, &Arc::default()).build().expect("a client");
+        for _ in 0..3 {
+            consumers.spawn(settle_for_ever(client.clone(), settled.clone()));
+        }
+    }
+    let mut goes_on = |cluster: &Cluster| {
+        let from = settled.load(Ordering::Relaxed);
+        until("further settles", s(60), || {
+            assert!(consumers.try_join_next().is_none(), "a consumer failed");
+            (settled.load(Ordering::Relaxed) > from + 500 && cluster.stat("q", "consumers") == 9)
+                .then_some(())
+        });
+    };
+    for choose in [Cluster::follower, Cluster::leader] {
+        goes_on(&cluster);
+        let node = choose(&cluster);
+        assert_eq!(cluster.node(node).stop(), 0);
+        cluster.restart(node);
+    }
+    for _ in 0..3 {
+        goes_on(&cluster);
+        runtime.block_on(cluster.client(s(30)).cluster().transfer_leader(None)).expect("transferred");
+    }
+    goes_on(&cluster);
+}
