@@ -70,8 +70,22 @@ resources:
     cpu: 250m
     memory: 512Mi
 
+hooks:
+  # -- Requests and limits of the `helm test` pod and the scale-down job
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+    limits:
+      cpu: 500m
+      memory: 256Mi
+
+peerServices:
+  # -- Create one ClusterIP Service per pod, so that nodes find a new pod without waiting for DNS caches
+  enabled: true
+
 service:
-  # -- Client Service type. For external access, use `external`
+  # -- Client Service type. `NodePort` or `LoadBalancer` gives external clients one address
   type: ClusterIP
   # -- Client Service annotations
   annotations: {}
@@ -126,13 +140,13 @@ scaleDown:
 spread: soft
 # -- Overrides the constraints from `spread`
 topologySpreadConstraints: []
-# -- Pod node selector
+# -- Node selector of all pods, including hooks
 nodeSelector: {}
-# -- Pod tolerations
+# -- Tolerations of all pods
 tolerations: []
-# -- Pod affinity
+# -- Pod affinity; hooks use only its `nodeAffinity`
 affinity: {}
-# -- Pod priority class
+# -- Priority class of all pods
 priorityClassName: ""
 
 networkPolicy:

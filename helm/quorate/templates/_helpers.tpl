@@ -94,10 +94,23 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ join "," $addresses }}
 {{- end -}}
 
+{{/* `helm upgrade --reuse-values` ignores this chart's values.yaml. Templates therefore repeat the default
+of every value that was added after the first release. */}}
+{{- define "quorate.hasPeerServices" -}}
+{{- if dig "peerServices" "enabled" true .Values.AsMap }}true{{ end -}}
+{{- end -}}
+
+{{- define "quorate.hookResources" -}}
+{{- $requests := dict "cpu" "50m" "memory" "64Mi" -}}
+{{- $default := dict "requests" $requests "limits" (dict "cpu" "500m" "memory" "256Mi") -}}
+{{ dig "hooks" "resources" $default .Values.AsMap | toYaml }}
+{{- end -}}
+
 {{/* "true" if the nodes serve the HTTP API. By default it does not open a way around a policy that restricts clients. */}}
 {{- define "quorate.servesHttpApi" -}}
 {{- $isRestricted := and .Values.networkPolicy.enabled .Values.networkPolicy.clients -}}
-{{- if or (eq .Values.httpApi "always") (and (eq .Values.httpApi "auto") (not $isRestricted)) }}true{{ end -}}
+{{- $mode := default "auto" .Values.httpApi -}}
+{{- if or (eq $mode "always") (and (eq $mode "auto") (not $isRestricted)) }}true{{ end -}}
 {{- end -}}
 
 {{/* "true" if the client Service has the HTTP port. That port also serves metrics, so it is not made public by default. */}}

@@ -22,19 +22,11 @@ spec:
   imagePullSecrets:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with .Values.priorityClassName }}
-  priorityClassName: {{ . | quote }}
-  {{- end }}
   securityContext:
     {{- toYaml .Values.podSecurityContext | nindent 4 }}
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
+  {{- with include "quorate.placement" . | trim }}
+  {{- . | nindent 2 }}
   {{- end }}
   {{- with include "quorate.affinity" . }}
   affinity:
@@ -92,12 +84,12 @@ ports:
 # The log may be long, and a snapshot large: a node has ten minutes to start.
 startupProbe:
   {{- include "quorate.probe" (dict "root" . "path" "/startupz") | nindent 2 }}
-  periodSeconds: 5
-  failureThreshold: 120
+  periodSeconds: 1
+  failureThreshold: 600
 readinessProbe:
   {{- include "quorate.probe" (dict "root" . "path" "/readyz") | nindent 2 }}
-  periodSeconds: 5
-  failureThreshold: 2
+  periodSeconds: 3
+  failureThreshold: 3
 # It fails only if the process hangs: a restart mends neither a lost quorum nor a full disk.
 livenessProbe:
   {{- include "quorate.probe" (dict "root" . "path" "/livez") | nindent 2 }}
@@ -173,6 +165,11 @@ timeoutSeconds: 3
       fieldPath: metadata.uid
 - name: QUORATE_ADVERTISE_PEER_ADDR
   value: $(POD_NAME).{{ include "quorate.podDomain" . }}:7401
+{{- if include "quorate.hasPeerServices" . }}
+# Not in the file, where an older image would reject it. The final dot skips the DNS search list.
+- name: QUORATE_PEER_FALLBACK_HOST
+  value: "{}-peer.{{ include "quorate.namespaceDomain" . }}."
+{{- end }}
 - name: QUORATE_ADVERTISE_CLIENT_ADDR
   value: {{ include "quorate.clientAddress" . | quote }}
 - name: QUORATE_ENDPOINT

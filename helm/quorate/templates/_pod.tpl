@@ -44,6 +44,21 @@ $(POD_NAME).{{ include "quorate.podDomain" . }}:7400
         path: token
 {{- end -}}
 
+{{/* Scheduling settings that nodes and hooks share. */}}
+{{- define "quorate.placement" -}}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
 {{/* A spread constraint would put a second node on a host while another host is drained, hence the affinity. */}}
 {{- define "quorate.affinity" -}}
 {{- $affinity := deepCopy .Values.affinity -}}
@@ -87,6 +102,13 @@ enableServiceLinks: false
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- include "quorate.placement" $root }}
+{{- /* The nodes' anti-affinity could leave no host for this pod. */}}
+{{- with ($root.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
 securityContext:
   {{- toYaml $root.Values.podSecurityContext | nindent 2 }}
 containers:
@@ -107,6 +129,8 @@ containers:
       - name: QUORATE_TOKEN_FILE
         value: /etc/quorate/auth/token
       {{- end }}
+    resources:
+      {{- include "quorate.hookResources" $root | nindent 6 }}
     securityContext:
       {{- toYaml $root.Values.securityContext | nindent 6 }}
     volumeMounts:

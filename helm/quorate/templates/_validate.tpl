@@ -24,7 +24,7 @@
 {{- if and (not .Values.persistence.enabled) (gt $replicas 1) -}}
 {{- fail "persistence.enabled=false supports only a single node: rescheduled pods would lose acknowledged messages. Set replicaCount=1 and bootstrap.expect=1, or persistence.enabled=true" -}}
 {{- end -}}
-{{- if and .Values.ingress.host (not (include "quorate.exposesHttpApi" .)) -}}
+{{- if and (.Values.ingress).host (not (include "quorate.exposesHttpApi" .)) -}}
 {{- fail "ingress.host needs the HTTP API on the client Service: set httpApi=always" -}}
 {{- end -}}
 {{- if and (eq .Values.external.type "LoadBalancer") (not .Values.external.host) -}}

@@ -1,4 +1,4 @@
-{{- if .Values.ingress.host }}
+{{- if (.Values.ingress).host }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

@@ -94,6 +94,35 @@ fn nodes_find_each_other_by_names_that_stay() {
 }
 
 #[test]
+fn each_pod_has_a_service_that_peers_fall_back_to() {
+    const VARIABLE: &str = "QUORATE_PEER_FALLBACK_HOST";
+    let release = Release::new("rel").set(&["replicaCount=5"]).namespace("queues");
+    let objects = release.objects();
+    for index in 0..5 {
+        let pod = Pod::of(only(&objects, "StatefulSet"), index);
+        let host = pod.variables("")[VARIABLE].replace("{}", &pod.name);
+        let name = host.strip_suffix(".queues.svc.cluster.local.").expect("a name in the namespace");
+        let service = find(&objects, "Service", name);
+        assert_eq!(service.texts("/spec/selector")["statefulset.kubernetes.io/pod-name"], pod.name);
+        assert_eq!(service.number("/spec/ports/0/port"), 7401);
+        assert_eq!(service.at("/spec/publishNotReadyAddresses"), &Value::Bool(true));
+    }
+    let without = release.set(&["peerServices.enabled=false"]).objects();
+    assert!(without.iter().all(|object| !object.name().ends_with("-peer")));
+    assert!(!Pod::of(only(&without, "StatefulSet"), 0).variables("").contains_key(VARIABLE));
+}
+
+/// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
+#[test]
+fn values_that_the_first_chart_lacks_have_their_defaults() {
+    let dir = tempfile::tempdir().expect("a directory");
+    copy_chart(dir.path());
+    fs::copy(root().join("tests/chart/first-values.yaml"), dir.path().join("values.yaml")).expect("a copy");
+    let release = Release::new("rel").upgrade().set(&["scaleDown.hook=always"]);
+    assert_eq!(release.clone().of(dir.path()).objects(), release.objects());
+}
+
+#[test]
 fn without_forming_new_nodes_only_join() {
     let settings = settings(&Release::new("rel").set(&["bootstrap.enabled=false"]).objects());
     assert!(settings.contains_key("join") && !settings.contains_key("bootstrap"), "{settings}");
@@ -161,7 +190,7 @@ fn the_chart_knows_every_setting_of_the_program() {
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");
     /// The chart sets them itself, from other values.
-    const OWN: [&str; 17] = [
+    const OWN: [&str; 18] = [
         "name",
         "pod-uid",
         "data-dir",
@@ -171,6 +200,7 @@ fn the_chart_knows_every_setting_of_the_program() {
         "no-http-api",
         "advertise-client-addr",
         "advertise-peer-addr",
+        "peer-fallback-host",
         "bootstrap",
         "join",
         "tls-cert",
