@@ -1,0 +1,1 @@
+"""Installs the chart on Kubernetes and keeps it under load."""

@@ -1,0 +1,76 @@
+#!/usr/bin/env bash
+# Puts the Python tools (`python`), or all programs and images (`all`), in target/kubernetes.
+set -euo pipefail
+
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../.." && pwd)
+work=$root/target/kubernetes
+released=8c615c6
+old=$root/target/tmp/released-$released
+conda=(kubernetes-{server,node,client}"=1.34.3" kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4 rclone=1.73.3)
+# Debian 12 withdraws superseded revisions, so only upstream versions are pinned.
+debian=('containerd=1.6.20*' 'runc=1.1.5*' 'containernetworking-plugins=1.1.1*' 'busybox-static=1:1.35.0*'
+    {iptables,libxtables12}'=1.8.9*' 'libnftnl11=1.2.4*')
+
+# cached NAME KEY COMMAND...: runs the command in an empty directory NAME, unless it succeeded with this key.
+cached() (
+    if [[ -f $work/$1/key && $(<"$work/$1/key") == "$2" ]]; then return; fi
+    echo "preparing $1" >&2
+    rm -rf "${work:?}/$1"
+    mkdir "$work/$1"
+    cd "$work/$1"
+    "${@:3}"
+    echo "$2" >key
+)
+
+python_tools() {
+    python3 -m venv .
+    bin/pip install --quiet --no-compile --constraint "$root/client/python/requirements.txt" mypy pytest ruff
+}
+
+conda_packages() {
+    CONDA_PKGS_DIRS=$PWD/packages MAMBA_REGISTER_ENVS=false micromamba create --yes --quiet \
+        --root-prefix "$PWD/root" --prefix "$PWD/env" --override-channels --channel conda-forge "${conda[@]}"
+}
+
+# Installing them would start containerd as a system service.
+debian_packages() {
+    apt-get download -qq "${debian[@]}"
+    for package in ./*.deb; do dpkg-deb --extract "$package" .; done
+    for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi "usr/sbin/$name"; done
+}
+
+# The build is shared with `released` in tests/blackbox/upgrades.rs.
+old_image() {
+    if [[ ! -x $old/target/debug/quorate ]]; then
+        mkdir -p "$old"
+        git -C "$root" archive $released | tar -x -C "$old"
+        sed -i '/^\[profile/,$d' "$old/Cargo.toml"
+        (cd "$old" &&
+            CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target)
+    fi
+    cp -r "$old/helm/quorate" chart
+    "$old/helm/image/oci.py" "$old/target/debug/quorate" --revision $released --output image.tar \
+        --tag registry.example/quorate:old --cache "$root/target/image/packages"
+}
+
+new_image() {
+    cp "$QUORATE_BIN" quorate
+    "$root/helm/image/oci.py" quorate --output image.tar --tag registry.example/quorate
+}
+
+tools_image() {
+    PYTHONPATH=$root/helm/image python3 -B "$here/tools_image.py" \
+        "$work/debian/bin/busybox" "$work/conda/env/bin/rclone"
+}
+
+mkdir -p "$work"
+exec 9>"$work/lock" # checks may run at the same time
+flock 9
+cached venv "$(python3 --version && cksum "$root/client/python/requirements.txt")" python_tools
+[[ $1 == all ]] || exit 0
+cached conda "${conda[*]}" conda_packages
+cached debian "${debian[*]}" debian_packages
+cached tools "${conda[*]} ${debian[*]} $(cksum <"$here/tools_image.py")" tools_image
+cached old $released old_image
+cached new "$(cat "$QUORATE_BIN" "$root"/helm/image/{*.py,*.json,Dockerfile} | sha256sum)" new_image

@@ -1,0 +1,45 @@
+"""From the chart and image of the first release, with clients of that release."""
+
+import shlex
+
+from harness.common import WORK, until
+from harness.load import under_load
+from harness.pods import start_client
+
+
+def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
+    def old_pods():
+        release.settle()
+        return [pod["spec"]["containers"][0]["image"].endswith(":old") for pod in release.pods()]
+
+    def wait_for_state(state):
+        until(f"the state {state}", lambda: release.rows("cluster upgrade status")[0]["state"] == state)
+
+    def active_version():
+        return min(row["active"] for row in release.rows("cluster version"))
+
+    release.install("--set image.tag=old,minReadySeconds=1", chart=shlex.quote(str(WORK / "old/chart")))
+    start_client(space)
+    first = active_version()
+
+    # A leader of the old release stops without answering the acknowledgements in flight.
+    with under_load(space, "upgrade from the first release", graceful=False):
+        release.upgrade("image.tag=,updateStrategy.partition=2")
+        assert old_pods() == [True, True, False]
+        release.upgrade("updateStrategy.partition=0")
+        assert old_pods() == [False] * 3
+        wait_for_state("ready")
+
+    with under_load(space, "rollback", graceful=False):
+        space.run("helm rollback quorate 1")
+        assert old_pods() == [True] * 3
+        assert active_version() == first
+
+    with under_load(space, "upgrade and finalize", graceful=False):
+        space.run("helm upgrade quorate helm/quorate --reset-then-reuse-values --set image.tag=")
+        assert old_pods() == [False] * 3
+        wait_for_state("ready")
+        release.quorate("cluster upgrade finalize")
+        wait_for_state("done")
+    assert active_version() > first
+    assert release.containers("restartCount") == [0, 0, 0]
