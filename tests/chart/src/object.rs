@@ -64,11 +64,6 @@ impl Object {
             _ => None,
         }
     }
-
-    /// Whether it belongs to a hook or a test, and not to what is installed.
-    pub fn is_hook(&self) -> bool {
-        self.at("/metadata/annotations").get("helm.sh/hook").is_some()
-    }
 }
 
 /// The object of this kind and name.

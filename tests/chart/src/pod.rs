@@ -1,7 +1,6 @@
-//! A pod as Kubernetes starts it, for tests that read or run it.
+//! A pod as Kubernetes starts it.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::Value;
 
@@ -12,28 +11,20 @@ use crate::Object;
 pub struct Pod {
     /// Its name, such as `quorate-0`.
     pub name: String,
-    /// No other pod has it, nor will one that takes its name.
+    /// Its `metadata.uid`.
     pub uid: String,
     /// Its metadata and spec.
     pub object: Object,
     index: u32,
 }
 
-/// When and where Kubernetes asks whether a container is well.
+/// Where Kubernetes asks whether a container is well.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     /// `http` or `https`.
     pub scheme: String,
     /// The number of the port.
     pub port: u16,
-    /// Such as `/readyz`.
-    pub path: String,
-    /// From one question to the next.
-    pub period_seconds: u64,
-    /// The answer must come so soon.
-    pub timeout_seconds: u64,
-    /// So many failures count.
-    pub failures: u64,
 }
 
 impl Pod {
@@ -45,9 +36,7 @@ impl Pod {
             "StatefulSet" => format!("{}-{index}", owner.name()),
             _ => owner.name().to_owned(),
         };
-        static CREATED: AtomicU64 = AtomicU64::new(0);
-        let uid = format!("00000000-0000-4000-8000-{:012x}", CREATED.fetch_add(1, Ordering::Relaxed));
-        Self { name, uid, object, index }
+        Self { uid: format!("uid-of-{name}"), name, object, index }
     }
 
     /// A value of its container, or null.
@@ -104,16 +93,11 @@ impl Pod {
         let probe = self.container(&format!("/{name}"));
         let get = &probe["httpGet"];
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
-        let number = |key: &str| probe[key].as_u64().expect("a number");
         let mut ports = self.container("/ports").as_array().expect("ports").iter();
         let port = ports.find(|port| port["name"] == get["port"]).expect("a port of the container");
         Probe {
             scheme: text(&get["scheme"]).to_lowercase(),
             port: port["containerPort"].as_u64().and_then(|port| port.try_into().ok()).expect("a port"),
-            path: text(&get["path"]),
-            period_seconds: number("periodSeconds"),
-            timeout_seconds: number("timeoutSeconds"),
-            failures: number("failureThreshold"),
         }
     }
 

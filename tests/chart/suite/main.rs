@@ -1,10 +1,9 @@
-//! The chart: what it renders, what it refuses, and how it runs.
+//! The chart: what it renders and what it refuses. `tests/kubernetes` runs it.
 
 mod access;
 mod alerts;
+mod hooks;
 mod image;
-mod kubernetes;
-mod load;
 mod lookup;
 mod matrix;
 mod monitoring;
@@ -13,7 +12,6 @@ mod pages;
 mod promql;
 mod readme;
 mod refusals;
-mod running;
 mod sound;
 
 use std::path::PathBuf;
