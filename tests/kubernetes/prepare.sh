@@ -28,8 +28,10 @@ python_tools() {
     bin/pip install --quiet --no-compile --constraint "$root/client/python/requirements.txt" mypy pytest ruff
 }
 
+# micromamba lists every environment in the home directory.
 conda_packages() {
-    CONDA_PKGS_DIRS=$PWD/packages MAMBA_REGISTER_ENVS=false micromamba create --yes --quiet \
+    if [[ -f ~/.condarc ]]; then cp ~/.condarc .; fi
+    HOME=$PWD micromamba create --yes --quiet \
         --root-prefix "$PWD/root" --prefix "$PWD/env" --override-channels --channel conda-forge "${conda[@]}"
 }
 
