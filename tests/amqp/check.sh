@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Tests the AMQP gateway of $QUORATE_BIN, or lints this directory. It builds no Rust; see README.md.
+set -euo pipefail
+
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../.." && pwd)
+work=$root/target/amqp
+python=$work/venv/bin/python
+export RUFF_CACHE_DIR=$work/ruff MYPY_CACHE_DIR=$work/mypy PYTHONPATH=$root/tests
+
+lint() {
+    cd "$here"
+    ./prepare.sh lint
+    "$work/lint/bin/ruff" check --config "$root/client/python/pyproject.toml" .
+    "$work/lint/bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
+    PYTHONPATH='' MYPYPATH=.. "$work/lint/bin/mypy" --strict --follow-imports silent \
+        --untyped-calls-exclude conformance --untyped-calls-exclude pika harness conftest.py
+    shellcheck ./*.sh
+}
+
+prepare() {
+    if ! QUORATE_BIN=$(realpath -eq "$(command -v "${QUORATE_BIN:-quorate}")"); then
+        echo "quorate not found: build it, and set QUORATE_BIN" >&2
+        exit 1
+    fi
+    export QUORATE_BIN
+    cd "$here"
+    ./prepare.sh "$1"
+}
+
+# The suites name fixed ports and public hosts, and one test mounts a small disk.
+isolated() {
+    exec unshare --map-root-user --net --mount sh -c 'ip link set lo up && exec "$@"' sh "$@"
+}
+
+case ${1:-} in
+lint) lint ;;
+test)
+    prepare test
+    # A broken gateway can make every test wait for its deadline.
+    exec "$python" -m pytest --quiet --maxfail 5 -m "not full" "${@:2}"
+    ;;
+full)
+    prepare full
+    isolated "$python" -m pytest --verbose -m full "${@:2}"
+    ;;
+suite)
+    prepare full
+    isolated "$python" -m harness.suites "${@:2}"
+    ;;
+*)
+    echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...]" >&2
+    exit 2
+    ;;
+esac

@@ -1,0 +1,128 @@
+"""Deliveries and their settlement."""
+
+import pytest
+from conformance.harness.common import until
+
+from harness.client import bodies, refused
+
+REPLY_TO = "amq.rabbitmq.reply-to"
+
+
+@pytest.fixture
+def queue(client):
+    client.publish(queue := client.queue(), "abcde")
+    return queue
+
+
+def test_get_counts_what_remains_and_purge_spares_what_is_held(client, connect, queue):
+    first = client.get(queue)
+    assert (first.body, first.tag, first.method.message_count, first.method.redelivered) == ("a", 1, 4, False)
+    assert client.channel.queue_purge(queue).method.message_count == 4
+    assert client.get(queue) is None
+    client.close()
+    assert connect().drain(queue) == "a"
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_prefetch_bounds_unacknowledged_deliveries(client, queue, shared):
+    client.channel.basic_qos(prefetch_count=2, global_qos=shared)
+    inbox = client.wait(client.consume(queue), 2)
+    assert client.ready(queue) == 3
+    client.channel.basic_ack(2, multiple=True)
+    assert bodies(client.wait(inbox, 4)) == "abcd"
+    assert client.ready(queue) == 1
+
+
+def test_each_consumer_has_its_own_prefetch(client, queue):
+    client.channel.basic_qos(prefetch_count=2)
+    assert [bodies(client.wait(client.consume(queue), 2)) for _ in range(2)] == ["ab", "cd"]
+    counts = client.channel.queue_declare(queue, passive=True).method
+    assert (counts.message_count, counts.consumer_count) == (1, 2)
+
+
+def test_no_ack_ignores_prefetch_and_leaves_nothing(client, connect, queue):
+    client.channel.basic_qos(prefetch_count=1)
+    assert bodies(client.wait(client.consume(queue, auto_ack=True), 5)) == "abcde"
+    client.close()
+    assert connect().drain(queue) == ""
+
+
+REQUEUE = {
+    "nack": lambda it: it.channel.basic_nack(0, multiple=True),
+    "reject": lambda it: (it.channel.basic_reject(2), it.channel.basic_reject(1)),
+    "recover": lambda it: it.channel.basic_recover(requeue=True),
+    "close": lambda it: (it.channel.close(), it.reopen()),
+}
+
+
+@pytest.mark.parametrize("how", REQUEUE)
+def test_requeued_messages_keep_their_place_and_are_marked(client, queue, how):
+    assert bodies([client.get(queue), client.get(queue)]) == "ab"
+    REQUEUE[how](client)
+    until("the requeue", lambda: client.ready(queue) == 5)
+    again = [client.get(queue) for _ in range(3)]
+    assert [(it.body, it.method.redelivered) for it in again] == [("a", True), ("b", True), ("c", False)]
+
+
+def test_a_delivery_can_be_acknowledged_after_its_consumer_is_cancelled(client, connect, queue):
+    client.channel.basic_qos(prefetch_count=2)
+    client.wait(client.consume(queue, consumer_tag="mine"), 2)
+    client.channel.basic_cancel("mine")
+    assert client.ready(queue) == 3
+    client.channel.basic_ack(1)
+    assert client.ready(queue) == 3
+    client.close()
+    assert connect().drain(queue) == "bcde"
+
+
+def test_deleting_a_queue_cancels_its_consumers(client, connect, queue):
+    client.channel.basic_qos(prefetch_count=5)
+    client.channel.add_on_cancel_callback((cancels := []).append)
+    client.wait(client.consume(queue, consumer_tag="mine"), 5)
+    connect().channel.queue_delete(queue)
+    assert client.wait(cancels)[0].method.consumer_tag == "mine"
+    client.channel.basic_ack(5, multiple=True)
+    client.queue(queue)
+
+
+def test_priorities_are_capped_at_the_maximum(client):
+    queue = client.queue(max_priority=20)
+    for body, priority in zip("abcde", [None, 10, 20, 255, 11], strict=True):
+        client.publish(queue, body, priority=priority)
+    assert client.drain(queue) == "cdeba"
+
+
+def test_a_single_active_consumer_gets_everything_until_it_leaves(client, connect):
+    queue, standby = client.queue(single_active_consumer=True), connect()
+    active, waiting = client.consume(queue), standby.consume(queue)
+    client.publish(queue, "abcd")
+    assert bodies(client.wait(active, 4)) == "abcd"
+    client.channel.basic_ack(1)
+    client.close()
+    assert bodies(standby.wait(waiting, 3)) == "bcd"
+
+
+@pytest.mark.parametrize("first", [True, False])
+def test_an_exclusive_consumer_is_alone(client, connect, first):
+    client.consume(queue := client.queue(), exclusive=first)
+    with refused(403, "in exclusive use"):
+        connect().consume(queue, exclusive=not first)
+
+
+def test_direct_reply_to_reaches_each_caller(client, connect):
+    queue, callers = client.queue(), {"a": connect(), "b": connect()}
+    inboxes = {name: caller.consume(REPLY_TO, auto_ack=True) for name, caller in callers.items()}
+    for name, caller in callers.items():
+        caller.publish(queue, name, reply_to=REPLY_TO)
+        address = client.get(queue).properties.reply_to
+        assert address.startswith(f"{REPLY_TO}.")
+        client.publish(address, name.upper())
+        assert bodies(caller.wait(inboxes[name])) == name.upper()
+
+
+def test_flow_pauses_deliveries(client, queue):
+    client.channel.flow(False)
+    inbox = client.consume(queue)
+    assert client.ready(queue) == 5
+    client.channel.flow(True)
+    client.wait(inbox, 5)
