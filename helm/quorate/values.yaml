@@ -94,6 +94,13 @@ service:
 # force, and adds the port to the client Service only if that is a `ClusterIP`
 httpApi: auto
 
+amqp:
+  # -- Serve AMQP 0-9-1 on the client Service: port 5672, or 5671 with TLS
+  enabled: false
+  # -- Default arguments for new AMQP queues and exchanges, as the `policies` of RabbitMQ's definitions.
+  # Changes trigger a rolling restart
+  policies: []
+
 ingress:
   # -- Host name of an Ingress for the HTTP API and the console; empty creates none
   host: ""
@@ -152,7 +159,7 @@ priorityClassName: ""
 networkPolicy:
   # -- Block other pods from the peer port (7401)
   enabled: false
-  # -- NetworkPolicy `from` rules for the client port (7400); empty allows all
+  # -- NetworkPolicy `from` rules for the client port (7400) and the AMQP port; empty allows all
   clients: []
   # -- The same for the HTTP port (7402): metrics, the HTTP API and the console
   metrics: []

@@ -8,6 +8,12 @@ http-addr = {{ printf "%s:7402" .Values.listen | quote }}
 {{- if not (include "quorate.servesHttpApi" .) }}
 no-http-api = true
 {{- end }}
+{{- with include "quorate.amqpPort" . }}
+amqp-addr = {{ printf "%s:%s" $.Values.listen . | quote }}
+{{- end }}
+{{- if include "quorate.amqpPolicy" . }}
+amqp-policy = "/etc/quorate/config/amqp-policy.json"
+{{- end }}
 {{- if $tls }}
 tls-cert = "/etc/quorate/tls/tls.crt"
 tls-key = "/etc/quorate/tls/tls.key"

@@ -117,3 +117,13 @@ of every value that was added after the first release. */}}
 {{- define "quorate.exposesHttpApi" -}}
 {{- if or (eq .Values.httpApi "always") (and (include "quorate.servesHttpApi" .) (eq .Values.service.type "ClusterIP")) }}true{{ end -}}
 {{- end -}}
+
+{{/* The port that clients assume for amqp:// or amqps://; empty if the nodes do not serve AMQP. */}}
+{{- define "quorate.amqpPort" -}}
+{{- if (.Values.amqp).enabled }}{{ include "quorate.tlsSecret" . | empty | ternary 5672 5671 }}{{ end -}}
+{{- end -}}
+
+{{/* The file of `--amqp-policy`; empty if there is none. */}}
+{{- define "quorate.amqpPolicy" -}}
+{{- if and (.Values.amqp).enabled (.Values.amqp).policies }}{{ dict "policies" .Values.amqp.policies | toPrettyJson }}{{ end -}}
+{{- end -}}

@@ -9,7 +9,7 @@ metadata:
     {{ $key }}: {{ $value | quote }}
     {{- end }}
   annotations:
-    checksum/config: {{ include "quorate.config" . | sha256sum }}
+    checksum/config: {{ print (include "quorate.config" .) (include "quorate.amqpPolicy" .) | sha256sum }}
     {{- range $key, $value := .Values.podAnnotations }}
     {{ $key }}: {{ $value | quote }}
     {{- end }}
@@ -81,6 +81,10 @@ ports:
     containerPort: 7401
   - name: http
     containerPort: 7402
+  {{- with include "quorate.amqpPort" . }}
+  - name: amqp
+    containerPort: {{ . }}
+  {{- end }}
 # The log may be long, and a snapshot large: a node has ten minutes to start.
 startupProbe:
   {{- include "quorate.probe" (dict "root" . "path" "/startupz") | nindent 2 }}

@@ -27,6 +27,9 @@
 {{- if and (.Values.ingress).host (not (include "quorate.exposesHttpApi" .)) -}}
 {{- fail "ingress.host needs the HTTP API on the client Service: set httpApi=always" -}}
 {{- end -}}
+{{- if and (get (default dict .Values.config) "amqp-policy") (or (not (.Values.amqp).enabled) (.Values.amqp).policies) -}}
+{{- fail "config.amqp-policy names a policy file of your own: set amqp.enabled=true, and leave amqp.policies empty" -}}
+{{- end -}}
 {{- if and (eq .Values.external.type "LoadBalancer") (not .Values.external.host) -}}
 {{- fail "external.type=LoadBalancer needs external.host, the external host name of each pod, such as $(POD_NAME).queues.example.com" -}}
 {{- end -}}

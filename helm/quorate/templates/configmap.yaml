@@ -9,3 +9,7 @@ data:
   quorate.toml: |
     {{- include "quorate.config" . | nindent 4 }}
     {{- include "quorate.forming" . | nindent 4 }}
+  {{- with include "quorate.amqpPolicy" . }}
+  amqp-policy.json: |
+    {{- . | nindent 4 }}
+  {{- end }}

@@ -13,6 +13,9 @@ spec:
   ingress:
     - ports:
         - port: client
+        {{- if include "quorate.amqpPort" . }}
+        - port: amqp
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         # The nodes themselves, and the pods of hooks and tests.

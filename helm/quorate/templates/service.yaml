@@ -25,6 +25,12 @@ spec:
       targetPort: http
       appProtocol: {{ include "quorate.scheme" . }}
     {{- end }}
+    {{- with include "quorate.amqpPort" . }}
+    - name: amqp
+      port: {{ . }}
+      targetPort: amqp
+      appProtocol: tcp
+    {{- end }}
 ---
 # The names of the pods. Nodes find each other before they are ready, and by names that stay when addresses change.
 apiVersion: v1
@@ -51,3 +57,9 @@ spec:
       port: 7402
       targetPort: http
       appProtocol: {{ include "quorate.scheme" . }}
+    {{- with include "quorate.amqpPort" . }}
+    - name: amqp
+      port: {{ . }}
+      targetPort: amqp
+      appProtocol: tcp
+    {{- end }}

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::sound::selects;
 
-fn example(name: &str) -> Release {
+pub fn example(name: &str) -> Release {
     Release::new("rel").values(&root().join(format!("helm/quorate/ci/{name}-values.yaml")))
 }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod alerts;
+mod amqp;
 mod hooks;
 mod image;
 mod lookup;

@@ -9,12 +9,12 @@ fn nodes(release: &Release) -> Object {
     only(&release.objects(), "StatefulSet").clone()
 }
 
-fn template(release: &Release) -> Value {
+pub fn template(release: &Release) -> Value {
     nodes(release).at("/spec/template").clone()
 }
 
 /// The settings in the file that the program reads.
-fn settings(objects: &[Object]) -> toml::Table {
+pub fn settings(objects: &[Object]) -> toml::Table {
     let pod = Pod::of(only(objects, "StatefulSet"), 0);
     let arguments = pod.arguments();
     assert_eq!(arguments[..2], ["serve", "--config"]);
@@ -190,7 +190,7 @@ fn the_chart_knows_every_setting_of_the_program() {
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");
     /// The chart sets them itself, from other values.
-    const OWN: [&str; 18] = [
+    const OWN: [&str; 19] = [
         "name",
         "pod-uid",
         "data-dir",
@@ -198,6 +198,7 @@ fn the_chart_knows_every_setting_of_the_program() {
         "peer-addr",
         "http-addr",
         "no-http-api",
+        "amqp-addr",
         "advertise-client-addr",
         "advertise-peer-addr",
         "peer-fallback-host",

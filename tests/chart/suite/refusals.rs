@@ -3,7 +3,7 @@
 use chart::Release;
 
 /// A value as `--set` takes it, and words that the message must have.
-const WRONG: [(&str, &[&str]); 41] = [
+const WRONG: [(&str, &[&str]); 45] = [
     ("replicas=5", &["replicas", "not allowed"]),
     ("replicaCount=2", &["/replicaCount", "1, 3, 5, 7, 9"]),
     ("replicaCount=three", &["/replicaCount", "1, 3, 5, 7, 9"]),
@@ -22,6 +22,10 @@ const WRONG: [(&str, &[&str]); 41] = [
     ("config.heartbeat=100", &["/config/heartbeat", "got number, want string"]),
     ("config.client-connections-max=-1", &["/config/client-connections-max", "minimum"]),
     ("config.data-dir=/data", &["/config", "'data-dir' not allowed"]),
+    ("config.amqp-addr=:5672", &["/config", "'amqp-addr' not allowed"]),
+    ("config.amqp-connections-max=0", &["/config/amqp-connections-max", "minimum"]),
+    ("config.amqp-policy=/policy.json", &["set amqp.enabled=true"]),
+    ("amqp.policies[0].pattern=a", &["/amqp/policies/0", "definition"]),
     ("insecure=false", &["tls.existingSecret or tls.issuerRef.name", "insecure=true"]),
     ("insecure=no", &["/insecure", "got string, want boolean"]),
     ("tls.existingSecret=certs", &["not authenticated", "auth.existingSecret", "tls.clientCaSecret"]),
