@@ -94,6 +94,8 @@ quorate_needs() { [[ -x $quorate ]] || echo "$quorate (cargo build --release)"; 
 
 quorate_nodes() { echo "127.0.0.1:$quorate_port,127.0.0.1:$((quorate_port + 10)),127.0.0.1:$((quorate_port + 20))"; }
 
+quorate_amqp_port() { echo $((quorate_port + 10 * ($1 - 1) + 3)); }
+
 quorate_start() {
     local i
     for i in 1 2 3; do
@@ -102,13 +104,14 @@ quorate_start() {
     wait_for 60 quorate_serves
 }
 
-# quorate_node N: starts it, the first time or again.
+# quorate_node N: starts it, the first time or again. It serves AMQP if $quorate_amqp is set.
 quorate_node() {
     local i=$1 port=$((quorate_port + 10 * ($1 - 1))) members
     members=n1=127.0.0.1:$((quorate_port + 1)),n2=127.0.0.1:$((quorate_port + 11)),n3=127.0.0.1:$((quorate_port + 21))
     spawn quorate "$i" "$quorate" serve --name "n$i" --data-dir "$scratch/quorate/n$i" \
         --client-addr "127.0.0.1:$port" --peer-addr "127.0.0.1:$((port + 1))" \
-        --http-addr "127.0.0.1:$((port + 2))" --bootstrap "$members"
+        --http-addr "127.0.0.1:$((port + 2))" --bootstrap "$members" \
+        ${quorate_amqp:+--amqp-addr "127.0.0.1:$(quorate_amqp_port "$i")"}
 }
 
 quorate_serves() {
@@ -137,6 +140,8 @@ rabbitmq_version() { compgen -G "$(rabbitmq_sbin)/../plugins/rabbit-[0-9]*" | se
 rabbitmq_needs() { [[ -n $(rabbitmq_sbin) ]] || echo "rabbitmq-server"; }
 
 rabbitmq_nodes() { echo "127.0.0.1:$rabbitmq_port,127.0.0.1:$((rabbitmq_port + 1)),127.0.0.1:$((rabbitmq_port + 2))"; }
+
+rabbitmq_amqp_port() { echo $((rabbitmq_port + $1 - 1)); }
 
 # Its own home for the cluster's cookie, and its own name server, so that a RabbitMQ of the machine is left alone.
 rabbitmq_environment() {
