@@ -135,7 +135,20 @@ fn limits_of_messages() -> Vec<String> {
             l::CONTENT_TYPE_BYTES_MAX
         ),
         format!("Headers | {}, totalling {} KiB including names", l::HEADERS_MAX, kib(l::HEADER_BYTES_MAX)),
-        format!("Queue or subscription name | {} characters of a-z", l::NAME_BYTES_MAX),
+        format!("Priority | 0 to {}", l::PRIORITY_MAX),
+        format!("Queue or exchange name | {} bytes", l::QUEUE_NAME_BYTES_MAX),
+        format!(
+            "Exchanges | {} per namespace; {} bytes per routing key",
+            grouped(l::EXCHANGES_MAX),
+            l::ROUTING_KEY_BYTES_MAX
+        ),
+        format!("Bindings | {} to one target", grouped(l::BINDINGS_MAX)),
+        format!(
+            "Labels, headers of a binding | {}, totalling {} KiB",
+            l::LABELS_MAX,
+            kib(l::LABEL_BYTES_MAX)
+        ),
+        format!("Subscription or namespace name | {} characters of a-z", l::NAME_BYTES_MAX),
         format!("Producer session name, consumer label | {} bytes", l::PRODUCER_NAME_BYTES_MAX),
     ]
 }
