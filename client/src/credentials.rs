@@ -42,11 +42,19 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
+    pub(crate) fn adopt(&self, other: &Self) {
+        if let (Some(own), Some(other)) = (&self.0, &other.0) {
+            let value = other.value.lock().clone();
+            *own.value.lock() = value;
+        }
+    }
+
     pub(crate) fn new(given: Option<Given>) -> Result<Self, Error> {
         let (value, file) = match given {
             None => return Ok(Self::default()),
             Some(Given::Token(token)) => (bearer(&token)?, None),
-            Some(Given::TokenFile(path)) => (read(&path)?, Some(path)),
+            // A pipe can be read only once.
+            Some(Given::TokenFile(path)) => (read(&path)?, path.is_file().then_some(path)),
             Some(Given::Password(name, password)) => {
                 (header(&format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))))?, None)
             }
@@ -64,7 +72,9 @@ impl Interceptor for Credentials {
             {
                 value.0 = Instant::now();
                 // While it is being replaced, the one before still holds.
-                value.1 = read(file).unwrap_or_else(|_| value.1.clone());
+                if let Some(new) = read(file).ok().filter(|new| new != "Bearer ") {
+                    value.1 = new;
+                }
             }
             request.metadata_mut().insert("authorization", value.1.clone());
         }
@@ -109,6 +119,9 @@ mod tests {
         let mut credentials = Credentials::new(Some(Given::TokenFile(path.clone()))).unwrap();
         assert_eq!(told(&mut credentials).as_deref(), Some("Bearer one"));
         write("two\n");
+        tokio::time::advance(READ_INTERVAL).await;
+        assert_eq!(told(&mut credentials).as_deref(), Some("Bearer two"));
+        write("");
         tokio::time::advance(READ_INTERVAL).await;
         assert_eq!(told(&mut credentials).as_deref(), Some("Bearer two"));
         std::fs::remove_file(&path).unwrap();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::BoxFuture;
 use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, Grant, NewUser, TcpConnector};
 
-use crate::harness::{Cluster, runtime, s};
+use crate::harness::{Cluster, Command, runtime, s};
 
 /// The first connection delivers requests, but no answers.
 struct DeafOnce(AtomicBool);
@@ -46,4 +46,15 @@ fn the_first_administrator_is_reported_as_created_when_the_answer_is_lost() {
         as_ada().add_token("ada", "second", &second, None).await.expect("added");
         as_ada().create("ada", admin(third)).await.expect_err("this token was never registered");
     });
+}
+
+#[test]
+fn a_token_can_come_from_a_pipe() {
+    let cluster = Cluster::start(1, &[]);
+    let file = cluster.path("token");
+    cluster.quorate(&["user", "create", "ada", "--admin", "--token", "t", "--to", &file]).ok();
+    let script =
+        ["-c", "cat \"$1\" | \"$0\" whoami --token-file /dev/stdin", env!("CARGO_BIN_EXE_quorate"), &file];
+    let asked = Command::of("sh", &cluster.endpoints(), &script).run().ok();
+    assert!(asked.stdout.contains("ada"), "{}", asked.stdout);
 }

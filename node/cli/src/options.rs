@@ -85,8 +85,12 @@ impl Options {
         builder = match (&self.as_user, token_file) {
             (Some(user), _) => builder.password(user, secret::password(self.password_file.as_deref())?),
             (None, Some(file)) => {
-                secret::read(Path::new(&file))?;
-                builder.token_file(file)
+                let token = secret::read(Path::new(&file))?;
+                if Path::new(&file).is_file() {
+                    builder.token_file(file)
+                } else {
+                    builder.token(token.trim())
+                }
             }
             (None, None) => builder,
         };
