@@ -26,6 +26,7 @@ use crate::router::Router;
 use crate::schedules::Schedules;
 use crate::subscriptions::Subscriptions;
 use crate::tls::Tls;
+use crate::topology::Topology;
 use crate::trace::{ScopeTracer, Tracer};
 use crate::transaction::Transaction;
 use crate::users::Users;
@@ -134,6 +135,17 @@ impl Client {
     /// Creates, lists and inspects queues.
     pub fn queues(&self) -> Queues {
         Queues::new(self.core.calls.clone())
+    }
+
+    /// Manages exchanges, bindings and queues with options.
+    pub fn topology(&self) -> Topology {
+        Topology::new(self.core.calls.clone())
+    }
+
+    /// Replaces the token or password of this client, its clones and its sessions with that of `other`, for
+    /// example before a token expires. Does nothing unless both were built with credentials.
+    pub fn adopt_credentials(&self, other: &Client) {
+        self.core.calls.router.credentials().adopt(other.core.calls.router.credentials());
     }
 
     /// Manages the subscriptions of a queue.

@@ -114,7 +114,9 @@ impl Copying {
             is_one: Box::new(|_| true),
             goes_on: Box::new(|_| true),
             rate: None,
-            progress_key: format!("copy/{from}/{to}"),
+            progress_key: ["copy", from, to]
+                .map(|part| part.replace('%', "%25").replace('/', "%2F"))
+                .join("/"),
             copied: Copied::default(),
             missed: Vec::new(),
         }

@@ -467,6 +467,10 @@ reasons! {
     ShuttingDown = "SHUTTING_DOWN",
     /// An internal server error; see the node's log.
     Internal = "INTERNAL",
+    /// Consumers, messages, bindings or exchanges prevent a deletion or exclusive use.
+    InUse = "IN_USE",
+    /// No such exchange.
+    UnknownExchange = "UNKNOWN_EXCHANGE",
 }
 
 impl fmt::Display for Reason {

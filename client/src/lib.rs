@@ -92,6 +92,7 @@ mod silence;
 mod status;
 mod subscriptions;
 mod tls;
+mod topology;
 mod trace;
 mod transaction;
 mod users;
@@ -129,7 +130,8 @@ pub use settings::{
 };
 pub use subscriptions::Subscriptions;
 pub use tls::Tls;
+pub use topology::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, Topology};
 pub use trace::{ScopeTracer, TRACEPARENT, TRACESTATE, TraceContext, Tracer};
-pub use transaction::{Committed, Placed, Transaction};
+pub use transaction::{Committed, Placed, Skipped, Tolerance, Transaction};
 pub use users::{Grant, NewUser, Permission, Proof, Resource, Token, User, Users};
 pub use worker::{Batches, Handled, Job, OnConflict, OnUndecodable, Worker, Working};

@@ -59,7 +59,7 @@ pub struct Meta {
     /// Time to live, counted from when the message becomes due, with millisecond precision; at most 10 years.
     /// `None` uses the queue's TTL.
     pub ttl: Option<Duration>,
-    /// Priority from 0 to 9 (highest). Must be 0 unless the queue has priorities enabled.
+    /// Priority from 0 to 127 (highest). Must be 0 unless the queue has priorities enabled.
     pub priority: u8,
 }
 
@@ -127,7 +127,7 @@ impl<T> Message<T> {
         self
     }
 
-    /// Sets the priority, from 0 to 9 (highest).
+    /// Sets the priority, from 0 to 127 (highest).
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.meta.priority = priority;
@@ -230,7 +230,7 @@ pub(crate) fn from_wire(message: v1::Message) -> (Meta, Bytes, String) {
         delay: duration(message.delay_ms),
         deliver_at: duration(message.deliver_at_ms).map(|since| UNIX_EPOCH + since),
         ttl: duration(message.ttl_ms),
-        // The server takes nothing above 9.
+        // The server takes nothing above 127.
         priority: u8::try_from(message.priority).unwrap_or(u8::MAX),
     };
     (meta, message.body, message.content_type)

@@ -112,13 +112,7 @@ impl Queues {
     /// [`Error::Refused`] with reason `INVALID`, `QUEUE_EXISTS` (with different settings) or `LIMIT_REACHED`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, new: impl Into<NewQueue>) -> Result<CreatedQueue, Error> {
-        let NewQueue { settings, default_subscription } = new.into();
-        let request = v1::CreateQueueRequest {
-            namespace: self.calls.namespace(),
-            name: name.to_owned(),
-            default_subscription: Some(default_subscription.to_wire()?),
-            settings: Some(settings.to_wire()?),
-        };
+        let request = create_request(&self.calls, name, &new.into())?;
         CreatedQueue::from_wire(self.calls.change(request).await?)
     }
 
@@ -355,4 +349,17 @@ impl Queues {
         };
         Ok(QueueStat::from_wire(self.calls.read(request).await?))
     }
+}
+
+pub(crate) fn create_request(
+    calls: &Caller,
+    name: &str,
+    new: &NewQueue,
+) -> Result<v1::CreateQueueRequest, Error> {
+    Ok(v1::CreateQueueRequest {
+        namespace: calls.namespace(),
+        name: name.to_owned(),
+        default_subscription: Some(new.default_subscription.to_wire()?),
+        settings: Some(new.settings.to_wire()?),
+    })
 }

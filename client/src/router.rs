@@ -124,6 +124,10 @@ impl Router {
         Self::new(addresses, self.connector.clone(), credentials, self.random.clone())
     }
 
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.headers.credentials
+    }
+
     pub(crate) fn random(&self) -> &dyn Random {
         &*self.random
     }

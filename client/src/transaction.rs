@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
+use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 use serde::Serialize;
 use tracing::Instrument as _;
 
@@ -88,6 +89,26 @@ pub struct Placed {
     pub receipts: Vec<Receipt>,
 }
 
+/// Which messages to exchanges [`Transaction::commit_skipping`] skips.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Tolerance {
+    /// Those that reach no queue.
+    Unroutable,
+    /// Also those that a queue rejects, for example because it is full. Other queues still get them.
+    Rejected,
+}
+
+/// The messages that a transaction skipped, by ascending index among all of its messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Skipped {
+    /// They reached no queue.
+    pub unroutable: Vec<u32>,
+    /// At least one queue rejected them.
+    pub rejected: Vec<u32>,
+}
+
 impl Committed {
     /// The receipts of all messages, in order.
     pub fn receipts(&self) -> impl Iterator<Item = Receipt> + '_ {
@@ -156,6 +177,25 @@ impl Transaction {
     /// Like [`Transaction::route`], with a raw body.
     pub fn route_raw(self, message: Message<Bytes>) -> Self {
         self.push("", Ok(message.value), "", message.meta)
+    }
+
+    /// Publishes through an [exchange](super::Topology). The routing keys are the message's
+    /// `quorate-routing-key` headers, or else its subject. If `exchange` is empty, they name queues.
+    pub fn publish_via(self, exchange: &str, mut message: Message<Bytes>, content_type: &str) -> Self {
+        message.meta.headers.retain(|(name, _)| name != EXCHANGE_HEADER);
+        if !exchange.is_empty() {
+            message = message.header(EXCHANGE_HEADER, exchange.to_owned());
+        }
+        self.push(EXCHANGES, Ok(message.value), content_type, message.meta)
+    }
+
+    /// Parks a delivery, under the same conditions as [`Transaction::ack`].
+    pub fn park<T>(self, delivery: &Delivery<T>, reason: &str) -> Self {
+        let (before, mut all) = (self.parts.settle.len(), self.ack(delivery));
+        if let Some(range) = all.parts.settle.get_mut(before).and_then(|lease| lease.range.as_mut()) {
+            (range.outcome, range.reason) = (v1::Outcome::Park.into(), reason.into());
+        }
+        all
     }
 
     /// A message to a queue; without a name, to the queues with a route for its subject.
@@ -319,6 +359,22 @@ impl Transaction {
     /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
     /// applied either completely or not at all.
     pub async fn commit(self) -> Result<Committed, Error> {
+        Ok(self.run().await?.0)
+    }
+
+    /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored.
+    ///
+    /// # Errors
+    /// As for [`Transaction::commit`].
+    pub async fn commit_skipping(mut self, tolerance: Tolerance) -> Result<(Committed, Skipped), Error> {
+        self.parts.set_tolerance(match tolerance {
+            Tolerance::Unroutable => v1::Tolerance::Unroutable,
+            Tolerance::Rejected => v1::Tolerance::Rejected,
+        });
+        self.run().await
+    }
+
+    async fn run(self) -> Result<(Committed, Skipped), Error> {
         if let Some(error) = self.spoilt {
             return Err(error);
         }
@@ -330,7 +386,8 @@ impl Transaction {
             let receipts = placed.positions.iter().flat_map(receipts).collect();
             Placed { queue: placed.queue, receipts }
         });
-        Ok(Committed { published: published.collect(), versions: done.versions })
+        let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
+        Ok((Committed { published: published.collect(), versions: done.versions }, skipped))
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Config {
     pub peer_addr: String,
     /// `host:port` to serve health on, over HTTP.
     pub http_addr: String,
+    /// `host:port` for the AMQP gateway, which takes its listener with [`crate::Node::take_amqp_port`].
+    pub amqp_addr: Option<String>,
     /// Settings of the HTTP API, which is served there too.
     pub http: crate::http::Settings,
     /// `host:port` at which clients reach it, if that is not where it listens: behind a load balancer, or in
@@ -120,6 +122,7 @@ impl Config {
             client_addr: "127.0.0.1:7400".into(),
             peer_addr: "127.0.0.1:7401".into(),
             http_addr: "127.0.0.1:7402".into(),
+            amqp_addr: None,
             http: crate::http::Settings::default(),
             advertise_client_addr: None,
             advertise_peer_addr: None,
@@ -161,12 +164,13 @@ impl Config {
         if self.data_dir.as_os_str().is_empty() {
             return invalid("data-dir", "must not be empty");
         }
-        let addresses = [
+        let mut addresses = vec![
             ("client-addr", &self.client_addr),
             ("peer-addr", &self.peer_addr),
             ("http-addr", &self.http_addr),
         ];
-        for (key, addr) in addresses {
+        addresses.extend(self.amqp_addr.iter().map(|addr| ("amqp-addr", addr)));
+        for &(key, addr) in &addresses {
             if split_addr(addr).is_none() {
                 return invalid(key, &format!("{addr:?} is not host:port"));
             }

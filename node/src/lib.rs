@@ -38,5 +38,6 @@ pub use components::Components;
 pub use config::Config;
 pub use edge::http::port as http;
 pub use edge::listen::descriptors;
+pub use edge::local::{GatewayPort, Local};
 pub use node::Node;
 pub use start_error::StartError;

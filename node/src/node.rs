@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use quorate_machine::read;
 use quorate_proto::peer::v1::AdoptRequest;
@@ -24,6 +24,7 @@ use crate::cluster::{self, Members};
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN};
 use crate::edge::issuer;
+use crate::edge::local::GatewayPort;
 use crate::servers::{self, Listeners};
 use crate::service::access::Proofs;
 use crate::service::access::jwt::{Fetched, Jwt};
@@ -55,6 +56,7 @@ pub struct Node {
     stop: CancellationToken,
     servers: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
+    amqp: Mutex<Option<GatewayPort>>,
 }
 
 /// Cancels the servers if the start is given up half way.
@@ -62,6 +64,7 @@ struct Started {
     stop: CancellationToken,
     servers: Mutex<Vec<JoinHandle<()>>>,
     place: Place,
+    amqp: Mutex<Option<GatewayPort>>,
     service: Service,
     peer_api: PeerApi,
     draining: CancellationToken,
@@ -144,12 +147,18 @@ impl Node {
             stop: started.stop.clone(),
             servers,
             tasks,
+            amqp: Mutex::new(started.amqp.lock().take()),
         })
     }
 
     /// `host:port` of the client API, as clients are told.
     pub fn client_addr(&self) -> &str {
         &self.client_addr
+    }
+
+    /// The port of [`Config::amqp_addr`], once.
+    pub fn take_amqp_port(&self) -> Option<GatewayPort> {
+        self.amqp.lock().take()
     }
 
     /// The shard that this node serves.
@@ -243,6 +252,8 @@ async fn listen_and_serve(
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
     let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
     let health = bind(&*ports.http, &config.http_addr, "health").await?;
+    let amqp = OptionFuture::from(config.amqp_addr.as_ref().map(|addr| bind(&*ports.clients, addr, "AMQP")));
+    let amqp = amqp.await.transpose()?;
     let peer_port = peers.local_addr().map_err(|e| listen_error(&config.peer_addr, "peers", e))?.port();
     let port = clients.local_addr().map_err(|e| listen_error(&config.client_addr, "clients", e))?.port();
     let place = Place {
@@ -271,12 +282,14 @@ async fn listen_and_serve(
         LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
     let peer_api = PeerApi::new(node, found.map(|found| as_member(found, parts, &place)), adopt, join);
     let listeners = Listeners { clients, peers, http: health };
-    let mut servers = servers::start(config, parts, ports, listeners, (&service, &peer_api), &stop).await?;
+    let (mut servers, node) =
+        servers::start(config, parts, ports, listeners, (&service, &peer_api), &stop).await?;
     if let Some(to_fetch) = to_fetch {
         servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
     let servers = Mutex::new(servers);
-    Ok(Started { stop, servers, place, service, peer_api, draining })
+    let amqp = Mutex::new(amqp.map(|listener| GatewayPort { listener, node }));
+    Ok(Started { amqp, stop, servers, place, service, peer_api, draining })
 }
 
 fn keep_jwt_keys(

@@ -14,6 +14,7 @@ use crate::edge::http::health::{self, Secured};
 use crate::edge::http::port::Port;
 use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
 use crate::edge::listen::slots::Slots;
+use crate::edge::local::Local;
 use crate::edge::{http, listen};
 use crate::service::Service;
 use crate::start_error::StartError;
@@ -33,7 +34,7 @@ pub(crate) async fn start(
     listeners: Listeners,
     (service, peer_api): (&Service, &PeerApi),
     stop: &CancellationToken,
-) -> Result<Vec<JoinHandle<()>>, StartError> {
+) -> Result<(Vec<JoinHandle<()>>, Local), StartError> {
     let of_clients = Slots::new("clients", config.client_connections_max);
     let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
     let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
@@ -63,9 +64,12 @@ pub(crate) async fn start(
     let peers = listen::incoming(listeners.peers, of_peers);
     let (peers, [to_grpc, to_http]) = handshake::split(peers, service.clone(), of_clients.clone());
     let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
-    Ok(vec![
+    let (local, of_gateways) = Local::new(of_clients.clone());
+    let to_grpc = select(to_grpc, of_gateways);
+    let servers = vec![
         http::serve(routes, select(of_http, to_http), stop.clone()),
         listen::serve(grpc, select(listen::incoming(listeners.clients, of_clients), to_grpc), stop.clone()),
         listen::serve(quorate_raft::service::router(peer_api.clone()), peers, stop.clone()),
-    ])
+    ];
+    Ok((servers, local))
 }

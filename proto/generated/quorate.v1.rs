@@ -37,7 +37,7 @@ pub struct Message {
     /// most 10 years. 0 uses the queue's TTL, if it has one.
     #[prost(uint64, tag = "9")]
     pub ttl_ms: u64,
-    /// Priority from 0 to 9 (highest). Must be 0 unless the queue has priorities
+    /// Priority from 0 to 127 (highest). Must be 0 unless the queue has priorities
     /// enabled.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
@@ -757,6 +757,9 @@ pub struct Attach {
     /// bytes of encoded messages. At most 4 GiB; 0 means 64 MiB.
     #[prost(uint64, tag = "8")]
     pub credit_bytes: u64,
+    /// Attach the session again to change it.
+    #[prost(enumeration = "ConsumerRole", tag = "9")]
+    pub role: i32,
 }
 /// Sets the session's credit (prefetch limit); 0 stops new deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -883,6 +886,9 @@ pub struct Delivery {
     pub lease_left_ms: u64,
     #[prost(bytes = "bytes", tag = "6")]
     pub message: ::prost::bytes::Bytes,
+    /// The message was leased before, whether or not that counted as an attempt.
+    #[prost(bool, tag = "7")]
+    pub redelivered: bool,
 }
 /// Response to one `settle`. Ranges not listed in `refused` took effect.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -939,6 +945,38 @@ pub struct Revoked {
     pub count: u32,
     #[prost(uint64, tag = "3")]
     pub first_token: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ConsumerRole {
+    /// One of any number of consumers.
+    Unspecified = 0,
+    /// The subscription's only consumer. Conflicts are rejected with IN_USE.
+    Exclusive = 1,
+    /// Counts neither for the queue's lifetime nor for exclusivity.
+    Passive = 2,
+}
+impl ConsumerRole {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONSUMER_ROLE_UNSPECIFIED",
+            Self::Exclusive => "CONSUMER_ROLE_EXCLUSIVE",
+            Self::Passive => "CONSUMER_ROLE_PASSIVE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONSUMER_ROLE_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONSUMER_ROLE_EXCLUSIVE" => Some(Self::Exclusive),
+            "CONSUMER_ROLE_PASSIVE" => Some(Self::Passive),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2971,8 +3009,7 @@ pub struct Queue {
 pub struct CreateQueueRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
-    /// 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or
-    /// digit.
+    /// 1 to 240 bytes, without control characters or spaces at either end.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
@@ -4376,6 +4413,9 @@ pub struct TransactRequest {
     pub cancel: ::prost::alloc::vec::Vec<Cancel>,
     #[prost(message, repeated, tag = "11")]
     pub take_parked: ::prost::alloc::vec::Vec<TakeParked>,
+    /// Applies to batches for the queue "$exchanges"; see the Topology service.
+    #[prost(enumeration = "Tolerance", tag = "12")]
+    pub tolerance: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Require {
@@ -4523,6 +4563,12 @@ pub struct TransactResponse {
     /// Whether an earlier attempt had already applied the transaction.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
+    /// Messages that reached no queue, by index among the transaction's messages.
+    #[prost(uint32, repeated, tag = "4")]
+    pub unroutable: ::prost::alloc::vec::Vec<u32>,
+    /// The same for messages that a queue rejected.
+    #[prost(uint32, repeated, tag = "5")]
+    pub rejected: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Placed {
@@ -4610,6 +4656,40 @@ pub struct AwaitKvResponse {
     /// Raft log index of the state that this response reflects.
     #[prost(uint64, tag = "2")]
     pub applied_index: u64,
+}
+/// Which messages to exchanges are skipped and reported, instead of rejecting
+/// the transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Tolerance {
+    /// None.
+    Unspecified = 0,
+    /// Those that reach no queue.
+    Unroutable = 1,
+    /// Also those that a queue rejects. Other queues still get them.
+    Rejected = 2,
+}
+impl Tolerance {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TOLERANCE_UNSPECIFIED",
+            Self::Unroutable => "TOLERANCE_UNROUTABLE",
+            Self::Rejected => "TOLERANCE_REJECTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TOLERANCE_UNSPECIFIED" => Some(Self::Unspecified),
+            "TOLERANCE_UNROUTABLE" => Some(Self::Unroutable),
+            "TOLERANCE_REJECTED" => Some(Self::Rejected),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod transactions_client {
@@ -8232,6 +8312,1148 @@ pub mod schedules_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "quorate.v1.Schedules";
     impl<T> tonic::server::NamedService for SchedulesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopologyChanged {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Label {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+/// Fixed when the queue is created.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueOptions {
+    /// At most 32, with 4 KiB in total.
+    #[prost(message, repeated, tag = "1")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
+    /// Deletes the queue when its last consumer leaves.
+    #[prost(bool, tag = "2")]
+    pub auto_delete: bool,
+    /// Deletes the queue after this long without consumers or renewal; 0: never.
+    #[prost(uint64, tag = "3")]
+    pub expires_ms: u64,
+    /// Exchanges lower higher priorities to this; 0: no limit.
+    #[prost(uint32, tag = "4")]
+    pub max_priority: u32,
+    /// Exchanges give a message without a key the value of this header; if it is
+    /// empty, the routing key.
+    #[prost(string, optional, tag = "5")]
+    pub key_header: ::core::option::Option<::prost::alloc::string::String>,
+    /// Where the default subscription sends the messages that it gives up on.
+    #[prost(message, optional, tag = "6")]
+    pub dead_letter: ::core::option::Option<DeadLetter>,
+    /// Exchanges give a message without an id the value of this header.
+    #[prost(string, optional, tag = "7")]
+    pub id_header: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeadLetter {
+    /// If empty, the routing key names a queue.
+    #[prost(string, tag = "1")]
+    pub exchange: ::prost::alloc::string::String,
+    /// Replaces the message's routing keys.
+    #[prost(string, optional, tag = "2")]
+    pub routing_key: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclareQueueRequest {
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<CreateQueueRequest>,
+    #[prost(message, optional, tag = "2")]
+    pub options: ::core::option::Option<QueueOptions>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetDeclaredQueueRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclaredQueue {
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<Queue>,
+    #[prost(message, optional, tag = "2")]
+    pub options: ::core::option::Option<QueueOptions>,
+    /// Consumers of the default subscription that are not passive.
+    #[prost(uint32, tag = "3")]
+    pub consumers: u32,
+    #[prost(uint64, tag = "4")]
+    pub applied_index: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewQueueRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveQueueRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Only if it has no consumers.
+    #[prost(bool, tag = "3")]
+    pub if_unused: bool,
+    /// Only if it has no messages, leased and parked ones aside.
+    #[prost(bool, tag = "4")]
+    pub if_empty: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Exchange {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "ExchangeKind", tag = "2")]
+    pub kind: i32,
+    /// Deletes the exchange with its last binding.
+    #[prost(bool, tag = "3")]
+    pub auto_delete: bool,
+    /// Clients cannot publish to it.
+    #[prost(bool, tag = "4")]
+    pub internal: bool,
+    /// The exchange for messages that match no binding.
+    #[prost(string, tag = "5")]
+    pub alternate: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "6")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclareExchangeRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub exchange: ::core::option::Option<Exchange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListExchangesRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Lists the exchanges after this name.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// Returns only this exchange, or UNKNOWN_EXCHANGE.
+    #[prost(string, optional, tag = "3")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListExchangesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub exchanges: ::prost::alloc::vec::Vec<Exchange>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveExchangeRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Only if it is the source of no binding.
+    #[prost(bool, tag = "3")]
+    pub if_unused: bool,
+}
+/// All fields together identify a binding.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Binding {
+    /// An exchange.
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    /// A queue, or with to_exchange an exchange.
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub to_exchange: bool,
+    #[prost(string, tag = "4")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "5")]
+    pub headers: ::prost::alloc::vec::Vec<HeaderRule>,
+    /// One matching header is enough.
+    #[prost(bool, tag = "6")]
+    pub match_any: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeaderRule {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If absent, any value matches.
+    #[prost(string, optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BindRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub binding: ::core::option::Option<Binding>,
+    #[prost(bool, tag = "3")]
+    pub remove: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBindingsRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The source exchange, or with to_queue the target queue.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub to_queue: bool,
+    /// From the previous response.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub cursor: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBindingsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub bindings: ::prost::alloc::vec::Vec<Binding>,
+    /// Empty on the last page.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cursor: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ExchangeKind {
+    /// Direct: the binding's key equals a routing key.
+    Unspecified = 0,
+    /// Every binding matches.
+    Fanout = 1,
+    /// The key is a pattern: "*" is one word, and "#" any number of words.
+    Topic = 2,
+    /// The message has the binding's headers.
+    Headers = 3,
+}
+impl ExchangeKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EXCHANGE_KIND_UNSPECIFIED",
+            Self::Fanout => "EXCHANGE_KIND_FANOUT",
+            Self::Topic => "EXCHANGE_KIND_TOPIC",
+            Self::Headers => "EXCHANGE_KIND_HEADERS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EXCHANGE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "EXCHANGE_KIND_FANOUT" => Some(Self::Fanout),
+            "EXCHANGE_KIND_TOPIC" => Some(Self::Topic),
+            "EXCHANGE_KIND_HEADERS" => Some(Self::Headers),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod topology_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages exchanges, bindings and queues with options. Needs format version 5.
+    ///
+    /// To publish through exchanges, give a transaction a batch for the queue
+    /// "$exchanges". The header "quorate-exchange" names each message's exchange.
+    /// Its routing keys are the "quorate-routing-key" headers, or else its subject.
+    #[derive(Debug, Clone)]
+    pub struct TopologyClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl TopologyClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> TopologyClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TopologyClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TopologyClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates a queue. An existing queue is renewed, whatever its settings.
+        pub async fn declare_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeclareQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/DeclareQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "DeclareQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a queue with its options.
+        pub async fn get_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetDeclaredQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeclaredQueue>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/GetQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "GetQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Restarts the time after which an unused queue expires.
+        pub async fn renew_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/RenewQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "RenewQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a queue, unless a condition fails (IN_USE).
+        pub async fn remove_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/RemoveQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "RemoveQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates an exchange. An existing exchange stays as it is.
+        pub async fn declare_exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeclareExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/DeclareExchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "DeclareExchange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists exchanges by name, or returns one.
+        pub async fn list_exchanges(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListExchangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListExchangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/ListExchanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "ListExchanges"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes an exchange with the bindings from and to it.
+        pub async fn remove_exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/RemoveExchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "RemoveExchange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds or removes a binding. Both are idempotent.
+        pub async fn bind(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BindRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopologyChanged>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static("/quorate.v1.Topology/Bind");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Topology", "Bind"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the bindings from an exchange or to a queue, in no particular order.
+        pub async fn list_bindings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBindingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBindingsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Topology/ListBindings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Topology", "ListBindings"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod topology_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TopologyServer.
+    #[async_trait]
+    pub trait Topology: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a queue. An existing queue is renewed, whatever its settings.
+        async fn declare_queue(
+            &self,
+            request: tonic::Request<super::DeclareQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Returns a queue with its options.
+        async fn get_queue(
+            &self,
+            request: tonic::Request<super::GetDeclaredQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeclaredQueue>, tonic::Status>;
+        /// Restarts the time after which an unused queue expires.
+        async fn renew_queue(
+            &self,
+            request: tonic::Request<super::RenewQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Deletes a queue, unless a condition fails (IN_USE).
+        async fn remove_queue(
+            &self,
+            request: tonic::Request<super::RemoveQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Creates an exchange. An existing exchange stays as it is.
+        async fn declare_exchange(
+            &self,
+            request: tonic::Request<super::DeclareExchangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Lists exchanges by name, or returns one.
+        async fn list_exchanges(
+            &self,
+            request: tonic::Request<super::ListExchangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListExchangesResponse>,
+            tonic::Status,
+        >;
+        /// Deletes an exchange with the bindings from and to it.
+        async fn remove_exchange(
+            &self,
+            request: tonic::Request<super::RemoveExchangeRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Adds or removes a binding. Both are idempotent.
+        async fn bind(
+            &self,
+            request: tonic::Request<super::BindRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopologyChanged>, tonic::Status>;
+        /// Lists the bindings from an exchange or to a queue, in no particular order.
+        async fn list_bindings(
+            &self,
+            request: tonic::Request<super::ListBindingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBindingsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Manages exchanges, bindings and queues with options. Needs format version 5.
+    ///
+    /// To publish through exchanges, give a transaction a batch for the queue
+    /// "$exchanges". The header "quorate-exchange" names each message's exchange.
+    /// Its routing keys are the "quorate-routing-key" headers, or else its subject.
+    #[derive(Debug)]
+    pub struct TopologyServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TopologyServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TopologyServer<T>
+    where
+        T: Topology,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quorate.v1.Topology/DeclareQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeclareQueueSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::DeclareQueueRequest>
+                    for DeclareQueueSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeclareQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::declare_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeclareQueueSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/GetQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetQueueSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::GetDeclaredQueueRequest>
+                    for GetQueueSvc<T> {
+                        type Response = super::DeclaredQueue;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetDeclaredQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::get_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetQueueSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/RenewQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewQueueSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::RenewQueueRequest>
+                    for RenewQueueSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::renew_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewQueueSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/RemoveQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveQueueSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::RemoveQueueRequest>
+                    for RemoveQueueSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::remove_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveQueueSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/DeclareExchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeclareExchangeSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::DeclareExchangeRequest>
+                    for DeclareExchangeSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeclareExchangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::declare_exchange(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeclareExchangeSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/ListExchanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListExchangesSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::ListExchangesRequest>
+                    for ListExchangesSvc<T> {
+                        type Response = super::ListExchangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListExchangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::list_exchanges(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListExchangesSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/RemoveExchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveExchangeSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::RemoveExchangeRequest>
+                    for RemoveExchangeSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveExchangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::remove_exchange(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveExchangeSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/Bind" => {
+                    #[allow(non_camel_case_types)]
+                    struct BindSvc<T: Topology>(pub Arc<T>);
+                    impl<T: Topology> tonic::server::UnaryService<super::BindRequest>
+                    for BindSvc<T> {
+                        type Response = super::TopologyChanged;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BindRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::bind(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BindSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Topology/ListBindings" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListBindingsSvc<T: Topology>(pub Arc<T>);
+                    impl<
+                        T: Topology,
+                    > tonic::server::UnaryService<super::ListBindingsRequest>
+                    for ListBindingsSvc<T> {
+                        type Response = super::ListBindingsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListBindingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topology>::list_bindings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListBindingsSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TopologyServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quorate.v1.Topology";
+    impl<T> tonic::server::NamedService for TopologyServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

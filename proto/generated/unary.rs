@@ -39,6 +39,15 @@ impl Unary for crate::v1::ShowNamespaceRequest { const PATH: &str = "/quorate.v1
 impl Unary for crate::v1::PutScheduleRequest { const PATH: &str = "/quorate.v1.Schedules/Put"; type Answer = crate::v1::PutScheduleResponse; }
 impl Unary for crate::v1::DeleteScheduleRequest { const PATH: &str = "/quorate.v1.Schedules/Delete"; type Answer = crate::v1::DeleteScheduleResponse; }
 impl Unary for crate::v1::ListSchedulesRequest { const PATH: &str = "/quorate.v1.Schedules/List"; type Answer = crate::v1::ListSchedulesResponse; }
+impl Unary for crate::v1::DeclareQueueRequest { const PATH: &str = "/quorate.v1.Topology/DeclareQueue"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::GetDeclaredQueueRequest { const PATH: &str = "/quorate.v1.Topology/GetQueue"; type Answer = crate::v1::DeclaredQueue; }
+impl Unary for crate::v1::RenewQueueRequest { const PATH: &str = "/quorate.v1.Topology/RenewQueue"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::RemoveQueueRequest { const PATH: &str = "/quorate.v1.Topology/RemoveQueue"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::DeclareExchangeRequest { const PATH: &str = "/quorate.v1.Topology/DeclareExchange"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::ListExchangesRequest { const PATH: &str = "/quorate.v1.Topology/ListExchanges"; type Answer = crate::v1::ListExchangesResponse; }
+impl Unary for crate::v1::RemoveExchangeRequest { const PATH: &str = "/quorate.v1.Topology/RemoveExchange"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::BindRequest { const PATH: &str = "/quorate.v1.Topology/Bind"; type Answer = crate::v1::TopologyChanged; }
+impl Unary for crate::v1::ListBindingsRequest { const PATH: &str = "/quorate.v1.Topology/ListBindings"; type Answer = crate::v1::ListBindingsResponse; }
 impl Unary for crate::v1::MembersRequest { const PATH: &str = "/quorate.v1.Cluster/Members"; type Answer = crate::v1::MembersResponse; }
 impl Unary for crate::v1::StatusRequest { const PATH: &str = "/quorate.v1.Cluster/Status"; type Answer = crate::v1::StatusResponse; }
 impl Unary for crate::v1::TransferLeaderRequest { const PATH: &str = "/quorate.v1.Cluster/TransferLeader"; type Answer = crate::v1::TransferLeaderResponse; }

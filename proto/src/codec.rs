@@ -172,6 +172,7 @@ mod tests {
         let parked = v1::TakeParked { queue: name(), subscription: name(), position: 1 << 40 };
         let put = v1::Put { key: "k".repeat(200), value: vec![0; 1000].into(), delete: false, ttl_ms: 9 };
         v1::TransactRequest {
+            tolerance: 2,
             namespace: "default".into(),
             producer: 1 << 40,
             epoch: 1 << 40,

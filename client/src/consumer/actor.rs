@@ -42,6 +42,8 @@ fn ask_interval(attached: &v1::Attached) -> Duration {
 pub(super) enum Command {
     Settle(Item),
     Credit(u32),
+    /// The sender is dropped when the session is passive.
+    Retire(oneshot::Sender<()>),
     /// Answered when no settle is left that came before it.
     Settled(oneshot::Sender<()>),
     Detach {
@@ -90,6 +92,7 @@ pub(super) struct Actor {
 struct Todo {
     settles: Settles,
     waiters: Vec<oneshot::Sender<()>>,
+    retiring: Vec<oneshot::Sender<()>>,
     credit: Option<u32>,
     detaching: Option<Detaching>,
     /// On this stream.
@@ -147,7 +150,9 @@ impl Actor {
         let ask = ask_interval(&stream.attached);
         let sync = tokio::time::sleep(ask);
         tokio::pin!(idle, sync);
-        loop {
+        // Only an attach changes the role.
+        while stream.role == self.opener.attach.role {
+            self.todo.retiring.clear();
             self.todo.wake();
             let send = self.todo.has_next();
             let room = self.todo.is_awaited() || self.shared.has_room(self.opener.attach.credit);
@@ -193,11 +198,8 @@ impl Actor {
                 }
                 () = &mut sync => sync.as_mut().reset(self.sync(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
-                    let waited = self.timeout;
-                    let late = || Error::OutOfTime { waited, last: "no response from the leader".into() };
-                    self.todo.expire(&late, &self.shared);
-                    if self.todo.detach_is_late() {
-                        return End::Fatal(late());
+                    if let Err(late) = self.expire() {
+                        return End::Fatal(late);
                     }
                     let owes = self.todo.settles.has_sent() || self.todo.detach_sent;
                     if owes && probe.is_terminated() && silence.doubts() {
@@ -207,6 +209,14 @@ impl Actor {
                 }
             }
         }
+        End::Again { pause: false }
+    }
+
+    /// Ends what has waited too long for the leader.
+    fn expire(&mut self) -> Result<(), Error> {
+        let late = || Error::OutOfTime { waited: self.timeout, last: "no response from the leader".into() };
+        self.todo.expire(&late, &self.shared);
+        if self.todo.detach_is_late() { Err(late()) } else { Ok(()) }
     }
 
     fn next(&mut self) -> Option<Request> {
@@ -358,6 +368,10 @@ impl Todo {
                 Command::Credit(credit) => {
                     attach.credit = credit; // also what the session has after the next attach
                     self.credit = Some(credit);
+                }
+                Command::Retire(waiter) => {
+                    (attach.credit, attach.role, self.credit) = (0, v1::ConsumerRole::Passive.into(), None);
+                    self.retiring.push(waiter);
                 }
                 Command::Settled(waiter) => self.waiters.push(waiter),
                 Command::Detach { reply, deadline } => {

@@ -41,6 +41,8 @@ pub struct Delivery<T> {
     pub token: u64,
     /// Attempt number: 1 for the first delivery, plus one for every failure.
     pub attempt: u32,
+    /// The message was leased before, whether or not that counted as an attempt.
+    pub redelivered: bool,
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
     /// Id, key, subject and headers.
@@ -77,6 +79,7 @@ impl<T> Delivery<T> {
             position,
             token,
             attempt,
+            redelivered: false,
             published_at_ms: 0,
             lease_left: Duration::MAX,
             meta,
@@ -238,10 +241,31 @@ impl<T> Delivery<T> {
     /// The same delivery, with something made of its body.
     #[expect(deprecated, reason = "it moves every field")]
     pub(super) fn map<U>(self, with: impl FnOnce(T) -> U) -> Delivery<U> {
-        let Self { position, token, attempt, published_at_ms, lease_left, meta, content_type, value, lease } =
-            self;
+        let Self {
+            position,
+            token,
+            attempt,
+            redelivered,
+            published_at_ms,
+            lease_left,
+            meta,
+            content_type,
+            value,
+            lease,
+        } = self;
         let value = with(value);
-        Delivery { position, token, attempt, published_at_ms, lease_left, meta, content_type, value, lease }
+        Delivery {
+            position,
+            token,
+            attempt,
+            redelivered,
+            published_at_ms,
+            lease_left,
+            meta,
+            content_type,
+            value,
+            lease,
+        }
     }
 
     /// Where it was leased.

@@ -65,6 +65,7 @@ pub struct ConsumerBuilder<T, C> {
     credit_bytes: u64,
     session_timeout: Option<Duration>,
     name: String,
+    role: v1::ConsumerRole,
     of: PhantomData<fn() -> T>,
 }
 
@@ -79,6 +80,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             credit_bytes: 0,
             session_timeout: None,
             name: String::new(),
+            role: v1::ConsumerRole::Unspecified,
             of: PhantomData,
         }
     }
@@ -121,6 +123,18 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Makes it the subscription's only consumer. A conflict fails the later attach with reason `IN_USE`.
+    pub fn exclusive(mut self) -> Self {
+        self.role = v1::ConsumerRole::Exclusive;
+        self
+    }
+
+    /// Makes it count neither for the queue's lifetime nor for exclusivity.
+    pub fn passive(mut self) -> Self {
+        self.role = v1::ConsumerRole::Passive;
+        self
+    }
+
     /// Attaches to the subscription.
     ///
     /// # Errors
@@ -145,6 +159,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             session_timeout_ms: millis("session_timeout", self.session_timeout)?,
             name: self.name,
             credit_bytes: self.credit_bytes,
+            role: self.role.into(),
         };
         let place = Place { queue: attach.queue.clone(), subscription: attach.subscription.clone() };
         let opener = stream::Opener::new(self.calls.router.clone(), attach);
@@ -242,7 +257,8 @@ impl<T, C: Codec<T>> Consumer<T, C> {
     /// The delivery with its body as it is.
     #[expect(deprecated, reason = "it sets every field")]
     fn raw(&self, delivery: v1::Delivery) -> Result<Delivery<Bytes>, ReceiveError> {
-        let v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message } = delivery;
+        let v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message, redelivered } =
+            delivery;
         let lease_left = Duration::from_millis(lease_left_ms);
         let of = |meta: Meta, content_type, value| {
             let lease = Held::new(position, token, meta.key.clone(), self.common.clone());
@@ -250,6 +266,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
                 position,
                 token,
                 attempt,
+                redelivered: redelivered || attempt > 1,
                 published_at_ms,
                 lease_left,
                 meta,
@@ -321,6 +338,14 @@ impl<T, C> Consumer<T, C> {
     /// Sets the credit (prefetch limit), capped at 65,536; 0 stops new deliveries.
     pub fn set_credit(&self, messages: u32) {
         let _ = self.common.commands.send(Command::Credit(messages.min(CREDIT_MAX)));
+    }
+
+    /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps its leases.
+    /// Returns when that is in force, the session has ended, or the client's timeout has passed.
+    pub async fn retire(&self) {
+        let (reply, retired) = oneshot::channel();
+        let _ = self.common.commands.send(Command::Retire(reply));
+        let _ = tokio::time::timeout(self.common.timeout, retired).await;
     }
 
     /// Takes the failures of background settles recorded since they were last taken. Does not wait for

@@ -25,6 +25,7 @@ pub(super) struct Stream {
     pub(super) attached: v1::Attached,
     /// When it was asked for.
     pub(super) asked: Instant,
+    pub(super) role: i32,
 }
 
 /// Attaches streams of one session.
@@ -42,7 +43,7 @@ impl Opener {
         let attempt = |channel| attach(channel, self.attach.clone());
         let led = self.router.call(deadline, attempt).await?;
         let (requests, responses, attached, asked) = led.value;
-        Ok(Stream { leader: led.leader, requests, responses, attached, asked })
+        Ok(Stream { leader: led.leader, requests, responses, attached, asked, role: self.attach.role })
     }
 }
 

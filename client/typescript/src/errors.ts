@@ -116,6 +116,16 @@ export class NamespaceInUseError extends QuorateError {
   static override readonly reason = 'NAMESPACE_IN_USE';
   declare readonly reason: 'NAMESPACE_IN_USE';
 }
+/** No such exchange. */
+export class UnknownExchangeError extends QuorateError {
+  static override readonly reason = 'UNKNOWN_EXCHANGE';
+  declare readonly reason: 'UNKNOWN_EXCHANGE';
+}
+/** Consumers, messages, bindings or exchanges prevent a deletion or exclusive use. */
+export class InUseError extends QuorateError {
+  static override readonly reason = 'IN_USE';
+  declare readonly reason: 'IN_USE';
+}
 /** A namespace quota has been reached. */
 export class QuotaReachedError extends QuorateError {
   static override readonly reason = 'QUOTA_REACHED';

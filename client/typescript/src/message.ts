@@ -16,7 +16,7 @@ export interface MessageOptions {
   deliverAt?: Date;
   /** Milliseconds until the message expires, counted from when it is due. */
   ttl?: number;
-  /** 0 to 9, the highest. The queue must have `priorities`. */
+  /** 0 to 127, the highest. The queue must have `priorities`. */
   priority?: number;
 }
 
@@ -29,7 +29,7 @@ export const messageChecks = {
   delay: check.millis,
   deliverAt: check.date,
   ttl: check.millis,
-  priority: check.integer(0, 9),
+  priority: check.integer(0, 127),
 };
 
 const messageOptions = check.shape<MessageOptions>(messageChecks);

@@ -129,6 +129,7 @@ fn status(reason: Reason) -> StatusCode {
         Reason::UnknownNamespace
         | Reason::UnknownQueue
         | Reason::UnknownSubscription
+        | Reason::UnknownExchange
         | Reason::UnknownMessage
         | Reason::UnknownKey
         | Reason::UnknownProducer
@@ -141,6 +142,7 @@ fn status(reason: Reason) -> StatusCode {
         | Reason::UserExists
         | Reason::NamespaceExists
         | Reason::NamespaceInUse
+        | Reason::InUse
         | Reason::LastSubscription
         | Reason::LastAdmin
         | Reason::NotDelayed

@@ -1,7 +1,7 @@
 //! The audit log: the last [`ACTS_MAX`] administrative events, in order.
 
 use crate::command::{
-    Act, Action, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX, Transact, Unpark,
+    Act, Action, Bind, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX, Transact, Unpark,
 };
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
@@ -24,6 +24,11 @@ pub(crate) fn on_queue<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<
 
 pub(crate) fn on_sub<'a>(act: Act, namespace: &'a str, queue: &str, sub: &str) -> Option<AuditEvent<'a>> {
     Some((act, or_default(namespace), format!("{queue}/{}", or_default(sub))))
+}
+
+pub(crate) fn bind(op: &Bind) -> Option<AuditEvent<'_>> {
+    let act = if op.remove { Act::DeleteBinding } else { Act::CreateBinding };
+    Some((act, or_default(&op.namespace), format!("{} -> {}", op.binding.source, op.binding.target)))
 }
 
 pub(crate) fn pause(op: &Pause) -> Option<AuditEvent<'_>> {

@@ -73,7 +73,7 @@ fn within<S: Store>(
     // Each command has a verb, or the batch could not have been read.
     for Command { op, caller, by } in batch.commands {
         let Some(op) = op else { continue };
-        let act = audit_record(by, &op);
+        let act = audit_record(by, &op, tx.version);
         tx.caller = caller.map_or(0, |caller| caller.user);
         let outcome = match is_permitted(&mut tx, caller)? {
             true => carry_out(&mut tx, op)?,
@@ -98,9 +98,9 @@ fn within<S: Store>(
 
 /// The audit record of a command, still without time and outcome. An invalid command has none, since its
 /// names may be of any length.
-fn audit_record(by: Option<Actor>, op: &Op) -> Option<Recorded> {
+fn audit_record(by: Option<Actor>, op: &Op, version: u32) -> Option<Recorded> {
     let (by, (act, namespace, subject)) = (by?, op.audit()?);
-    op.validate().ok()?;
+    validate(op, version).ok()?;
     let done = !matches!(op, Op::RecordAudit(RecordAudit { done: false, .. }));
     Some(Recorded { time_ms: 0, by, act: act.into(), namespace: namespace.into(), subject, done })
 }
@@ -123,8 +123,13 @@ fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     Ok(Applied { replies, effects, next_deadline_ms, version: None, steps, rows: 0 })
 }
 
+fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
+    op.validate()?;
+    if version < versions::EXCHANGES { op.check_before_exchanges() } else { Ok(()) }
+}
+
 fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
-    if let Err(refusal) = op.validate() {
+    if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
     }
     match deferred::apply(tx, op) {

@@ -22,6 +22,8 @@ pub struct Lease {
     pub first_token: u64,
     /// 1 for the first delivery.
     pub attempt: u32,
+    /// They were leased before, whether or not that counted as an attempt.
+    pub redelivered: bool,
     /// When the leases end, by replicated time.
     pub deadline_ms: u64,
 }

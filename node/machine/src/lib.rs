@@ -24,6 +24,7 @@ pub mod command;
 pub mod digest;
 pub mod effect;
 mod error;
+mod exchanges;
 mod ids;
 mod lane_store;
 pub mod legacy;
@@ -57,7 +58,7 @@ pub mod work;
 pub use acts::AuditEvent;
 pub use apply::{Applied, apply, apply_as, apply_within};
 pub use memory::MemoryStore;
-pub use names::check_name;
+pub use names::{check_name, check_queue_name};
 pub use precheck::is_limited;
 pub use subs::filter::{check as check_filter, takes as filter_takes};
 pub use validate::admit;
@@ -65,7 +66,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 4;
+pub const FORMAT_VERSION: u32 = 5;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

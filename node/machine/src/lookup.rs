@@ -22,7 +22,7 @@ pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<
 }
 
 pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Result<QueueId, Stop> {
-    let (namespace, name) = (namespace(rows, namespace_name)?, Name::of("queue", name)?);
+    let (namespace, name) = (namespace(rows, namespace_name)?, Name::queue("queue", name)?);
     match row::get_u64(rows, &key::queue_name(namespace, name))? {
         Some(queue) => Ok(QueueId { namespace, queue }),
         None => Err(Refusal::UnknownQueue(name.as_str().into()).into()),

@@ -1,6 +1,9 @@
 //! The stored form of a message. Its encoding is frozen, like that of commands.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
+use quorate_terms::routing::{EXCHANGE_HEADER, ROUTING_KEY_HEADER};
 
 /// One message, as its producer handed it in.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -33,9 +36,27 @@ pub struct Message {
     /// It expires so long after it was due, in milliseconds; 0: when the queue says.
     #[prost(uint64, tag = "9")]
     pub ttl_ms: u64,
-    /// 0 to 9; 9 goes first.
+    /// 0 to 127; the highest goes first.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
+}
+
+impl Message {
+    /// The values of the headers of this name.
+    pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Bytes> {
+        self.headers.iter().filter(move |header| header.name == name).map(|header| &header.value)
+    }
+
+    /// The exchange that it names; empty: its routing keys name queues.
+    pub fn exchange(&self) -> Cow<'_, str> {
+        self.values(EXCHANGE_HEADER).next().map(|name| String::from_utf8_lossy(name)).unwrap_or_default()
+    }
+
+    /// Its routing keys, at least one.
+    pub fn routing_keys(&self) -> Vec<Cow<'_, str>> {
+        let keys: Vec<_> = self.values(ROUTING_KEY_HEADER).map(|key| String::from_utf8_lossy(key)).collect();
+        if keys.is_empty() { vec![Cow::from(&self.subject)] } else { keys }
+    }
 }
 
 /// One header of a message.

@@ -1,9 +1,10 @@
 //! Validated name types. A value of one of these types always satisfies its naming rule.
 
-use quorate_terms::names::is_name;
+use quorate_terms::names::{is_name, is_queue_name};
 
 use crate::limits::{
-    KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, SESSION_NAME_BYTES, USER_NAME_BYTES_MAX,
+    KV_KEY_BYTES_MAX, NAME_BYTES_MAX, PRODUCER_NAME_BYTES_MAX, QUEUE_NAME_BYTES_MAX, SESSION_NAME_BYTES,
+    USER_NAME_BYTES_MAX,
 };
 use crate::reply::Refusal;
 use crate::store::StoreError;
@@ -20,6 +21,11 @@ pub(crate) struct Name<'a>(&'a str);
 /// the first a letter or a digit.
 pub fn check_name(field: &'static str, name: &str) -> Result<(), Refusal> {
     Name::of(field, name).map(drop)
+}
+
+/// Refused if no queue can have this name.
+pub fn check_queue_name(field: &'static str, name: &str) -> Result<(), Refusal> {
+    Name::queue(field, name).map(drop)
 }
 
 impl<'a> Name<'a> {
@@ -40,9 +46,19 @@ impl<'a> Name<'a> {
         if name.is_empty() { Ok(Name::DEFAULT) } else { Self::of(field, name) }
     }
 
+    /// The name of a queue or an exchange.
+    pub(crate) fn queue(field: &'static str, name: &'a str) -> Result<Self, Refusal> {
+        if name.len() <= QUEUE_NAME_BYTES_MAX && is_queue_name(name) {
+            return Ok(Self(name));
+        }
+        let rule = "bytes, without control characters or a space at either end, and not ., .. or $exchanges";
+        let problem = format!("{} must be 1 to {QUEUE_NAME_BYTES_MAX} {rule}", shown(name));
+        Err(Refusal::Invalid { field, problem: problem.into() })
+    }
+
     /// A name that a row has.
     pub(crate) fn stored(name: &'a str) -> Result<Self, StoreError> {
-        Self::of("name", name).map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
+        Self::queue("name", name).map_err(|refusal| StoreError(format!("invalid stored name: {refusal}")))
     }
 
     pub(crate) fn as_str(self) -> &'a str {

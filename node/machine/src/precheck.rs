@@ -69,8 +69,10 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
     if is_known {
         return Ok(());
     }
-    for PublishTo { queue, lengths, attributes, .. } in
-        command.publish.iter().filter(|to| !to.queue.is_empty())
+    for PublishTo { queue, lengths, attributes, .. } in command
+        .publish
+        .iter()
+        .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
     {
         let id = lookup::queue(store, &command.namespace, queue)?;
         // What it settles may make room for what it publishes.

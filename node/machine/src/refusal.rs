@@ -97,6 +97,17 @@ pub enum Refusal {
     /// No such queue.
     #[error("queue {0:?} does not exist")]
     UnknownQueue(String),
+    /// No such exchange.
+    #[error("exchange {0:?} does not exist")]
+    UnknownExchange(String),
+    /// Something is in the way of a deletion or of exclusive use.
+    #[error("{name:?} has {what}")]
+    InUse {
+        /// The queue, exchange or namespace.
+        name: String,
+        /// `consumers`, `an exclusive consumer`, `messages`, `bindings` or `exchanges`.
+        what: &'static str,
+    },
     /// No such subscription.
     #[error("subscription {0:?} does not exist")]
     UnknownSubscription(String),

@@ -64,6 +64,11 @@ pub enum Reply {
     NodeIdsGiven(u64),
     /// To [`crate::command::RaiseVersion`]: the version that is active now.
     VersionActive(u32),
+    /// To [`crate::command::RemoveExchange`].
+    ExchangeRemoved {
+        /// False if only some of its bindings were removed.
+        is_gone: bool,
+    },
     /// To every other command.
     Done,
 }
@@ -137,6 +142,12 @@ pub struct Transacted {
     /// It was carried out by an earlier attempt: nothing happened now.
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
+    /// The messages that reached no queue, by their index among all messages of the transaction.
+    #[prost(uint32, repeated, tag = "4")]
+    pub unroutable: Vec<u32>,
+    /// The same for those that a queue rejected.
+    #[prost(uint32, repeated, tag = "5")]
+    pub rejected: Vec<u32>,
 }
 
 /// Where messages went.

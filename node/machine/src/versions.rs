@@ -34,6 +34,9 @@ pub const BATCHED: u32 = 3;
 
 /// The lanes of order `key` are stored in pages. The publishes of an entry look their queue up once.
 pub const PAGED_LANES: u32 = 4;
+/// Adds exchanges, queue options, consumer roles, wider queue names, priorities above 9, and the flag that
+/// marks a redelivery.
+pub const EXCHANGES: u32 = 5;
 
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -48,7 +48,10 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
     let publishes: u64 =
         command.publish.iter().map(|publish| batch(publish.lengths.len(), publish.attributes)).sum();
     let taken = (command.cancel.len() + command.take_parked.len()) as u64 * SMALL;
+    // Only the state knows how many queues an exchange reaches.
+    let is_routed = command.publish.iter().any(|publish| publish.queue == quorate_terms::routing::EXCHANGES);
     settles
+        + if is_routed { INCREMENTAL / 4 } else { 0 }
         + taken
         + publishes
         + command.put.len() as u64 * PUT_ROWS

@@ -57,6 +57,8 @@ pub enum Kind {
     Retain,
     /// A key of the KV expires.
     Kv,
+    /// An unused queue expires; the steps after it are of its deletion.
+    Unused,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.
     Unparked,

@@ -7,4 +7,5 @@ pub mod grpc;
 pub mod http;
 pub mod issuer;
 pub mod listen;
+pub mod local;
 mod openmetrics;

@@ -332,6 +332,7 @@ impl<E> Session<E> {
                     position: m.position,
                     token: m.token,
                     attempt: lease.attempt,
+                    redelivered: lease.redelivered,
                     published_at_ms: m.published_at_ms,
                     lease_left_ms,
                     message: m.message,

@@ -346,6 +346,8 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::UnknownNamespace(_) => Reason::UnknownNamespace,
         Refusal::NamespaceExists(_) => Reason::NamespaceExists,
         Refusal::NamespaceInUse { .. } => Reason::NamespaceInUse,
+        Refusal::UnknownExchange(_) => Reason::UnknownExchange,
+        Refusal::InUse { .. } => Reason::InUse,
         Refusal::QuotaReached { .. } => Reason::QuotaReached,
         Refusal::UnknownQueue(_) => Reason::UnknownQueue,
         Refusal::UnknownSubscription(_) => Reason::UnknownSubscription,
@@ -392,6 +394,8 @@ fn details(refusal: &Refusal) -> Details {
             facts([("position", position), ("first", first), ("next", next)])
         }
         Refusal::UnknownMessage(position) | Refusal::NotDelayed(position) => facts([("position", position)]),
+        Refusal::UnknownExchange(name) => facts([("exchange", name)]),
+        Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
         Refusal::UnknownId(id) => facts([("id", id)]),
         Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),
         Refusal::UnknownToken(name) => facts([("token", name)]),

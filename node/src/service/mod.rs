@@ -44,6 +44,7 @@ mod shares;
 mod space;
 mod subscriptions;
 mod summaries;
+mod topology;
 pub mod traces;
 pub mod transactions;
 mod upkeep;
@@ -55,6 +56,7 @@ use std::sync::{Arc, OnceLock};
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::Refusal;
+use quorate_machine::versions::EXCHANGES;
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
@@ -294,6 +296,12 @@ impl Service {
         room: Permit,
     ) -> Result<C::Reply, CommandError> {
         let shard = self.shard(context)?;
+        if shard.replica.written_version() < EXCHANGES
+            && let Some(Err(refusal)) = command.op().map(Op::check_before_exchanges)
+            && !Box::pin(self.is_active(context, EXCHANGES)).await?
+        {
+            return Err(refusal.into());
+        }
         if let Some(refusal) = shard.precheck(&command).await? {
             return Err(refusal.into());
         }

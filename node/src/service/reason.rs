@@ -61,6 +61,10 @@ reasons! {
     NamespaceExists = "NAMESPACE_EXISTS", false, "choose another name, or update the namespace";
     /// Only an empty namespace can be deleted.
     NamespaceInUse = "NAMESPACE_IN_USE", false, "delete its queues and keys first";
+    /// No such exchange.
+    UnknownExchange = "UNKNOWN_EXCHANGE", false, "create the exchange first";
+    /// Consumers, messages, bindings or exchanges are in the way.
+    InUse = "IN_USE", false, "remove what is in the way, then retry";
     /// A quota of the namespace is reached.
     QuotaReached = "QUOTA_REACHED", false, "reduce usage, or ask an administrator to raise the quota: `quorate namespace update`";
     /// No such queue.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_machine::command::{Attach, Credit, Detach, Outcome, Settle, SettleRange};
+use quorate_machine::command::{Attach, Credit, Detach, Outcome, Role, Settle, SettleRange};
 use quorate_machine::effect::Lease;
 use quorate_machine::limits::{
     LEASE_MS_MAX, LEASE_MS_MIN, PEEK_BYTES_MAX, SESSION_TIMEOUT_MS_MIN, SETTLE_MESSAGES_MAX,
@@ -76,6 +76,9 @@ impl Service {
         }
         let deadline = Instant::now() + Duration::from_millis(wanted.wait_ms);
         let source = (wanted.queue, or_default(wanted.subscription));
+        // One poll must not end an auto-delete queue.
+        let has_roles =
+            self.shard(context)?.replica.written_version() >= quorate_machine::versions::EXCHANGES;
         let attach = Attach {
             namespace: context.namespace().into(),
             queue: source.0.clone(),
@@ -85,6 +88,7 @@ impl Service {
             session_timeout_ms: SESSION_TIMEOUT_MS_MIN,
             name: wanted.name,
             credit_bytes: PEEK_BYTES_MAX as u64,
+            role: if has_roles { Role::Passive } else { Role::Shared }.into(),
         };
         let shard = self.shard(context)?.clone();
         let attached = self.propose(context, attach).await?;
@@ -183,6 +187,7 @@ impl Call {
                     position: leased.position,
                     token: leased.token,
                     attempt: lease.attempt,
+                    redelivered: lease.redelivered,
                     published_at_ms: leased.published_at_ms,
                     lease_left_ms: lease.deadline_ms.saturating_sub(now_ms),
                     message: leased.message,

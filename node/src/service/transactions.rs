@@ -42,6 +42,8 @@ pub struct Transaction {
     pub publish: Vec<(String, Vec<Bytes>)>,
     /// Keys that are written.
     pub put: Vec<Put>,
+    /// A [`Tolerance`](quorate_machine::command::Tolerance).
+    pub tolerance: i32,
     /// Length of the request as it came, in bytes.
     pub bytes: usize,
 }
@@ -112,7 +114,12 @@ impl Transaction {
         let lease =
             |(queue, ..): &(String, _, _)| SettleLease { queue: queue.clone(), ..SettleLease::default() };
         let batch = |(queue, messages): &(String, Vec<Bytes>)| {
-            let (lengths, messages) = Publish::pack(if queue.is_empty() { messages } else { &[] });
+            let (lengths, messages) =
+                Publish::pack(if ["", quorate_terms::routing::EXCHANGES].contains(&queue.as_str()) {
+                    messages
+                } else {
+                    &[]
+                });
             PublishTo { queue: queue.clone(), lengths, messages, attributes: 0 }
         };
         Transact {
@@ -153,7 +160,7 @@ impl Transaction {
             Ok(PublishTo { queue, lengths, messages, attributes })
         });
         let publish = publish.collect::<Result<_, Refusal>>()?;
-        let Self { producer, epoch, seq, acked_seq, require, cancel, take_parked, put, .. } = self;
+        let Self { producer, epoch, seq, acked_seq, require, cancel, take_parked, put, tolerance, .. } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
             namespace,
@@ -168,6 +175,7 @@ impl Transaction {
             reasons,
             cancel,
             take_parked,
+            tolerance,
         })
     }
 }
@@ -212,6 +220,9 @@ impl Service {
         let command =
             check(context, transaction.into_command(shard, context.namespace().into(), reasons)?.into())?;
         let done = self.propose_with::<Transact>(context, command, room).await?;
+        if !done.duplicate && !done.unroutable.is_empty() {
+            self.0.meters.add_unroutable(done.unroutable.len() as u64);
+        }
         for traced in settled {
             tracer.settled(context, traced, since);
         }

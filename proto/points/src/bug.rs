@@ -273,6 +273,14 @@ bugs! {
     StopAfterLeaderLoss = "stop-after-leader-loss", "P8";
     /// A consumer hands out what has arrived, although its lease is over by its own clock.
     OverHandedOut = "over-handed-out", "P4";
+
+    // Exchanges and the AMQP gateway.
+    /// A message that goes to a dead-letter exchange stays parked too.
+    DeadLetterStays = "dead-letter-stays", "P9";
+    /// The gateway confirms a publish before the cluster has it.
+    ConfirmBeforeCommit = "confirm-before-commit", "P1";
+    /// The gateway commits the publishes of a transaction without its acknowledgements, which follow later.
+    CommitInParts = "commit-in-parts", "P6";
 }
 
 impl Bug {

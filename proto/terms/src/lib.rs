@@ -5,6 +5,7 @@ pub mod histogram;
 pub mod limits;
 pub mod names;
 pub mod pattern;
+pub mod routing;
 pub mod text;
 
 /// The old name of [`histogram`].

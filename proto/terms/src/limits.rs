@@ -1,6 +1,21 @@
 //! Limits shared by the client, the node and the CLI, each with its unit in its name.
 
-/// Longest name of a queue or subscription, in bytes.
+/// Longest name of a queue or an exchange, in bytes.
+pub const QUEUE_NAME_BYTES_MAX: usize = 240;
+/// Longest routing key or binding key, in bytes.
+pub const ROUTING_KEY_BYTES_MAX: usize = 255;
+/// Most exchanges in a namespace.
+pub const EXCHANGES_MAX: u64 = 100_000;
+/// Most bindings to one target, to all auto-delete exchanges of a namespace, and with one lookup key in an
+/// exchange.
+pub const BINDINGS_MAX: u64 = 1024;
+/// Most labels of a queue or an exchange, and most headers of a binding.
+pub const LABELS_MAX: usize = 32;
+/// The same in bytes, with their names.
+pub const LABEL_BYTES_MAX: usize = 4096;
+/// Most records in a message's dead-letter history.
+pub const DEATH_RECORDS_MAX: usize = 32;
+/// Longest name of a subscription or namespace, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 /// Longest name of a producer session, in bytes.
 pub const PRODUCER_NAME_BYTES_MAX: usize = 128;
@@ -23,7 +38,7 @@ pub const HEADERS_MAX: usize = 64;
 /// Headers of a message with their names, in bytes.
 pub const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// Highest priority of a message.
-pub const PRIORITY_MAX: u32 = 9;
+pub const PRIORITY_MAX: u32 = 127;
 /// Longest delay of a message, in milliseconds.
 pub const DELAY_MS_MAX: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
 /// Longest time to live of a message, in milliseconds.

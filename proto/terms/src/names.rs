@@ -1,4 +1,4 @@
-//! The naming rule for queues, subscriptions, namespaces, users and nodes.
+//! The naming rules for queues, exchanges, subscriptions, namespaces, users and nodes.
 
 /// Whether all characters are of a-z A-Z 0-9 . _ - and the first is a letter or a digit. Each kind of name
 /// has a greatest length of its own.
@@ -12,4 +12,11 @@
 pub fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Whether a queue or an exchange can have this name, length aside. `.` and `..` would not survive in a URL.
+pub fn is_queue_name(text: &str) -> bool {
+    !["", ".", "..", crate::routing::EXCHANGES].contains(&text)
+        && text.trim_ascii() == text
+        && !text.contains(char::is_control)
 }

@@ -14,7 +14,7 @@ from .errors import ConfigError
 from .options import Duration, Start
 
 SECONDS_MAX = 1000 * 365 * 86_400
-PRIORITY_MAX = 9
+PRIORITY_MAX = 127
 
 _members = functools.cache(get_args)
 

@@ -154,6 +154,14 @@ class NamespaceInUseError(QuorateError):
     """The namespace still has queues or keys."""
 
 
+class UnknownExchangeError(QuorateError):
+    """No such exchange."""
+
+
+class InUseError(QuorateError):
+    """Consumers, messages, bindings or exchanges prevent a deletion or exclusive use."""
+
+
 class QuotaReachedError(QuorateError):
     """A namespace quota has been reached."""
 

@@ -34,7 +34,7 @@ class MessageOptions(TypedDict, total=False):
     deliver_at: datetime | None
     ttl: Duration | None
     priority: int | None
-    """0 to 9, in a queue with `priorities`."""
+    """0 to 127, in a queue with `priorities`."""
 
 
 class ProducerOptions(TypedDict, total=False):

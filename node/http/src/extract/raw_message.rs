@@ -37,7 +37,7 @@ pub struct MessageHeaders {
     #[param(rename = "Quorate-Ttl-Ms", nullable = false)]
     ttl_ms: Option<u64>,
     /// 9 goes first.
-    #[param(rename = "Quorate-Priority", nullable = false, maximum = 9)]
+    #[param(rename = "Quorate-Priority", nullable = false, maximum = 127)]
     priority: Option<u32>,
 }
 

@@ -21,7 +21,7 @@ impl Lease {
     fn parse(text: &str) -> Option<Self> {
         let (rest, token) = text.rsplit_once(':')?;
         let (source, position) = rest.rsplit_once(':')?;
-        let (queue, subscription) = source.split_once('/').unwrap_or((source, "default"));
+        let (queue, subscription) = source.rsplit_once('/').unwrap_or((source, "default"));
         let (position, token) = (position.parse().ok()?, token.parse().ok()?);
         Some(Self { queue: queue.into(), subscription: subscription.into(), position, token })
     }
@@ -31,8 +31,7 @@ impl ToSchema for Lease {}
 
 impl PartialSchema for Lease {
     fn schema() -> RefOr<Schema> {
-        let text =
-            ObjectBuilder::new().schema_type(Type::String).pattern(Some("^[^:/]+(/[^:]+)?:[0-9]+:[0-9]+$"));
+        let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^.+:[0-9]+:[0-9]+$"));
         let description = "Names a lease, as `QUEUE/SUBSCRIPTION:POSITION:TOKEN`.";
         text.description(Some(description)).examples(["orders/default:1:1"]).into()
     }

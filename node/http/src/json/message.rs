@@ -43,7 +43,7 @@ pub struct NewMessage {
     /// It expires this long after it was due.
     ttl_ms: Option<u64>,
     /// 9 goes first, in a queue with priorities.
-    #[schema(maximum = 9)]
+    #[schema(maximum = 127)]
     priority: Option<u32>,
 }
 

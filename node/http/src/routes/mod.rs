@@ -3,6 +3,7 @@
 mod cloudevents;
 mod cluster;
 mod consumers;
+mod exchanges;
 mod explain;
 mod kv;
 mod messages;
@@ -35,6 +36,7 @@ pub fn all() -> Routes {
         cloudevents::routes(),
         cluster::routes(),
         consumers::routes(),
+        exchanges::routes(),
         explain::routes(),
         kv::routes(),
         messages::routes(),

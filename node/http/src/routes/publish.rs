@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use quorate_machine::check_name;
+use quorate_machine::check_queue_name;
 use quorate_machine::limits::TRANSACTION_MESSAGES_MAX;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Placed, Transacted};
@@ -118,7 +118,7 @@ pub async fn to_queue(
     (messages, is_batch): (Vec<Message>, bool),
 ) -> Result<Response> {
     // To the service, no name means "by subject".
-    check_name("queue", &queue)?;
+    check_queue_name("queue", &queue)?;
     let done = store(caller, queue, headers, messages).await?;
     let runs = done.published.into_iter().flat_map(|placed| placed.positions).flat_map(one_by_one);
     let mut receipts: Vec<_> =

@@ -89,7 +89,7 @@ async fn receive_from(
     let ((queue, subscription), name) = (source.clone(), consumer.unwrap_or_else(|| "http".into()));
     let wanted = Receive { queue, subscription, count, wait_ms, lease_ms, name };
     let received = caller.service().receive(&caller.context, wanted).await?;
-    let delivery = |Leased { position, token, attempt, published_at_ms, lease_left_ms, message }| {
+    let delivery = |Leased { position, token, attempt, published_at_ms, lease_left_ms, message, .. }| {
         let (queue, subscription) = source.clone();
         let lease = (!received.is_acknowledged).then_some(Lease { queue, subscription, position, token });
         let message = Message::new(position, published_at_ms, decode(message)?);

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use quorate_machine::check_name;
+use quorate_machine::check_queue_name;
 use quorate_machine::command::{
     self, Condition, LeaseRange, Require, RequireLengthBelow, RequireTail, RequireVersion,
 };
@@ -184,7 +184,7 @@ type Batch = (String, Vec<Bytes>);
 fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     let (mut batches, mut first_indexes) = (Vec::<Batch>::new(), Vec::new());
     for (index, PublishTo { queue, message }) in all.into_iter().enumerate() {
-        queue.as_ref().map_or(Ok(()), |queue| check_name("queue", queue))?;
+        queue.as_ref().map_or(Ok(()), |queue| check_queue_name("queue", queue))?;
         let message = encode(&message.into_stored()?);
         match batches.last_mut().filter(|(last, _)| queue.as_ref() == Some(last)) {
             Some((_, messages)) => messages.push(message),

@@ -63,7 +63,16 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
             };
             (act, here(&one.namespace), put.key.strip_prefix("$schedule/")?.to_owned())
         }
-        Op::OpenProducer(_)
+        Op::DeclareQueue(one) => (Act::CreateQueue, here(&one.create.namespace), one.create.name.clone()),
+        Op::RemoveQueue(one) => (Act::DeleteQueue, here(&one.namespace), one.name.clone()),
+        Op::DeclareExchange(one) => (Act::CreateExchange, here(&one.namespace), one.name.clone()),
+        Op::RemoveExchange(one) => (Act::DeleteExchange, here(&one.namespace), one.name.clone()),
+        Op::Bind(one) => {
+            let act = if one.remove { Act::DeleteBinding } else { Act::CreateBinding };
+            (act, here(&one.namespace), format!("{} -> {}", one.binding.source, one.binding.target))
+        }
+        Op::RenewQueue(_)
+        | Op::OpenProducer(_)
         | Op::CloseProducer(_)
         | Op::Publish(_)
         | Op::Attach(_)

@@ -46,6 +46,7 @@ impl Naive {
         for queue in self.queues.values_mut() {
             let sizes = queue.sizes();
             for sub in queue.subs.values_mut() {
+                sub.counts_leases = !self.is_before_exchanges;
                 // Who has not followed gets nothing.
                 let credit = |id: &u64, row: &Consumer| match sub.following.contains_key(id) {
                     true => 0,
@@ -124,6 +125,7 @@ impl Sub {
         self.last_token = (self.last_token + 1).max(self.numbers_from);
         let (token, deadline_ms) = (self.last_token, now_ms.saturating_add(self.settings.lease_ms));
         self.row_mut(position).at = At::Leased { consumer, token, deadline_ms };
+        self.row_mut(position).leases += u32::from(self.counts_leases);
         self.trace(position, EventKind::Leased, "");
         effects.push(Effect::Assigned { consumer, lease: self.lease(position) });
     }

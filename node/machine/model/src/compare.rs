@@ -124,11 +124,16 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
     same("time", &read::now_ms(store).map_err(failed)?, &naive.now_ms)?;
     same("active version", &read::active_version(store).map_err(failed)?, &naive.version())?;
+    exchanges(store, naive)?;
     same("data loss epoch", &read::data_loss_epoch(store).map_err(failed)?, &naive.data_loss_epoch)?;
     for (path, queue) in &naive.queues {
         let name = parts(path);
         subs(store, naive, name, queue)?;
         log(store, name, queue)?;
+        let declared = read::declared(store, name.0, name.1).map_err(failed)?;
+        let default = queue.subs.get("default").map(|sub| sub.id);
+        let consumers = naive.active(queue.id).filter(|(_, row)| Some(row.sub) == default).count() as u32;
+        same("options", &(&declared.options, declared.consumers), &(&queue.declared.options, consumers))?;
         traces(store, name, queue)?;
         for (sub_name, sub) in &queue.subs {
             let stat = read::stat(store, name.0, name.1, sub_name).map_err(failed)?;
@@ -416,4 +421,25 @@ fn peeks(
     }
     let what = format!("messages of {name}/{sub_name} in state {state:?}");
     same(&what, &found, &view::peek(naive, (queue, sub), 0, state))
+}
+
+fn exchanges(store: &impl Read, naive: &Naive) -> Same {
+    for namespace in naive.spaces.keys().map(String::as_str).chain([""]) {
+        let Some(topology) = naive.topologies.get(&naive.space(namespace).map_err(failed)?.id) else {
+            continue;
+        };
+        let found = read::exchanges(store, namespace, "").map_err(failed)?.0;
+        let expected: Vec<_> =
+            topology.exchanges.iter().map(|(name, (one, _))| (name.clone(), one.clone())).collect();
+        same("exchanges", &found, &expected)?;
+        for (name, _) in found {
+            let found = read::bindings(store, namespace, read::Bindings::From(&name), &[]).map_err(failed)?.0;
+            let expected: Vec<_> =
+                topology.bindings.iter().map(|(one, _)| one).filter(|one| one.source == name).collect();
+            if found.len() != expected.len() || !found.iter().all(|one| expected.contains(&one)) {
+                return Err(format!("the bindings of {name} are {found:?}, not {expected:?}"));
+            }
+        }
+    }
+    Ok(())
 }

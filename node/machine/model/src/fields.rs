@@ -244,3 +244,9 @@ pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refus
     let reason = reasons.get(range.reason as usize - 1);
     require(reason.is_some(), "reason")
 }
+
+pub(crate) fn is_queue_name(name: &str) -> bool {
+    let is_reserved = [".", "..", "$exchanges"].contains(&name);
+    let is_padded = name.starts_with(' ') || name.ends_with(' ');
+    (1..=240).contains(&name.len()) && !is_reserved && !is_padded && !name.chars().any(char::is_control)
+}

@@ -9,7 +9,7 @@ use quorate_machine::tables::EventKind;
 use quorate_machine::work::Kind;
 
 use crate::event::Event;
-use crate::fields::{is_name, require};
+use crate::fields::{is_queue_name, require};
 use crate::given_up::{GivenUp, Unsent};
 use crate::naive::{Message, Naive, Queue, Sub, take_first};
 use crate::namespaces::{parts, path};
@@ -19,13 +19,13 @@ const THROUGH_MAX: usize = 8;
 
 /// Whether a subscription of a queue can have such rules.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
-    require(rules.queues().all(|to| is_name(to) && to != queue), "forward")
+    require(rules.queues().all(|to| is_queue_name(to) && to != queue), "forward")
 }
 
 impl Sub {
     /// A message is given up, and is as it was when that happened.
     pub(crate) fn give_up(&mut self, position: u64, on: ForwardOn) {
-        if self.forward.to(on).is_empty() {
+        if self.forward.to(on).is_empty() && !self.dead_letters {
             return;
         }
         let row = self.row(position);
@@ -55,6 +55,7 @@ fn copy(
     let before = of.headers.iter().find(|header| has_history && header.name == "forwarded-through");
     let before = before.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
     let mut through: Vec<&str> = before.split(',').filter(|name| !name.is_empty()).collect();
+    let (from, to) = (&*from.replace(',', "\t"), &*to.replace(',', "\t"));
     if !through.contains(&from) {
         through.push(from);
     }
@@ -97,9 +98,20 @@ impl Naive {
                 for GivenUp { position, on, said } in std::mem::take(&mut sub.given_up) {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
-                    let copy = copy(message, said, (&sub.names.0, to), self.is_first_version);
-                    let (to, owner) = (path(namespace, to), (sub.owner, sub.names.0.clone()));
-                    self.given_up.push(Unsent { from: (queue.id, sub.id, on), position, to, owner, copy });
+                    let dead_letter = queue.declared.options.dead_letter.clone().filter(|_| to.is_empty());
+                    let (copy, owner) = match dead_letter {
+                        None => (copy(message, said, (&sub.names.0, to), self.is_first_version), sub.owner),
+                        Some(_) => (Some(message.with_history()), queue.declared.owner),
+                    };
+                    let (to, owner) = (path(namespace, to), (owner, sub.names.0.clone()));
+                    self.given_up.push(Unsent {
+                        from: (queue.id, sub.id, on),
+                        position,
+                        to,
+                        owner,
+                        copy,
+                        dead_letter,
+                    });
                 }
             }
         }
@@ -137,11 +149,15 @@ impl Naive {
     }
 
     fn send(&mut self, one: Unsent) {
+        if let Some(to) = &one.dead_letter {
+            let problem = self.dead_letter(&one, to);
+            return self.account(&one, format!("exchange {:?}", to.exchange), problem);
+        }
         let (now_ms, to) = (self.now_ms, parts(&one.to).1.to_owned());
         let may = |any_of, queue| self.may(one.owner.0, parts(&one.to).0, any_of, (Resource::Queue, queue));
         let is_permitted = may(&[Permission::Publish][..], &to)
             && may(&[Permission::Peek, Permission::Consume], &one.owner.1);
-        let problem = match (self.queues.get_mut(&one.to), one.copy) {
+        let problem = match (self.queues.get_mut(&one.to), one.copy.clone()) {
             _ if !is_permitted => Some("the rule's owner lacks permission"),
             (None, _) => Some("there is no such queue"),
             (_, None) => Some("it came from there"),
@@ -162,6 +178,10 @@ impl Naive {
                 }
             }
         };
+        self.account(&one, to, problem);
+    }
+
+    fn account(&mut self, one: &Unsent, to: String, problem: Option<&'static str>) {
         let (queue, sub, on) = one.from;
         self.forwarded.push((on, problem));
         let mut subs = self.queues.values_mut().flat_map(|queue| queue.subs.values_mut());

@@ -24,4 +24,6 @@ pub struct Unsent {
     pub(crate) owner: (u64, String),
     /// What it gets, unless the message came from there.
     pub(crate) copy: Option<message::Message>,
+    /// It goes to this exchange instead, and `copy` is the message with its history.
+    pub(crate) dead_letter: Option<quorate_machine::command::DeadLetter>,
 }

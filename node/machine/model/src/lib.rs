@@ -10,15 +10,19 @@
 //! queues, producers and consumers; bytes per namespace; messages scanned and batches removed per entry;
 //! pending forwards; and the conversion of a large or rate-limited unpark into a job.
 
+mod access;
 mod acts;
 mod assign;
 pub mod compare;
+mod dead_letter;
 pub mod event;
+pub mod exchanges;
 mod fields;
 mod filter;
 pub mod forward;
 pub mod given_up;
 pub mod job;
+pub mod lifetime;
 pub mod naive;
 pub mod namespaces;
 mod ops;

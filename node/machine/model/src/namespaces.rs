@@ -92,6 +92,9 @@ impl Naive {
         if queues > 0 || keys > 0 {
             return Err(Refusal::NamespaceInUse { queues, keys });
         }
+        if *self.topology(name)? != Default::default() {
+            return Err(Refusal::InUse { name: name.into(), what: "exchanges" });
+        }
         let ends = Ends {
             position: space.floor.position.max(space.top.position),
             token: space.floor.token.max(space.top.token),

@@ -15,6 +15,7 @@ impl Naive {
         self.effects.clear();
         self.now_ms = self.now_ms.max(entry.time_ms);
         self.is_first_version = entry.format_version == 1;
+        self.is_before_exchanges = entry.format_version < 5;
         let answers = entry.commands.iter().filter_map(|command| self.carry_out_for(command)).collect();
         self.end();
         answers
@@ -59,6 +60,12 @@ impl Naive {
             Op::Unpark(command) => self.unpark(command),
             Op::Transact(command) => self.transact(command),
             Op::Reschedule(command) => self.reschedule(command),
+            Op::DeclareQueue(command) => self.declare_queue(command),
+            Op::RenewQueue(command) => self.renew(&command.namespace, &command.name),
+            Op::RemoveQueue(command) => self.remove_queue(command),
+            Op::DeclareExchange(command) => self.declare_exchange(command),
+            Op::RemoveExchange(command) => self.remove_exchange(command),
+            Op::Bind(command) => self.bind(command),
             Op::Tick(_) => self.tick(),
             Op::PutUser(command) => self.put_user(command),
             Op::PutNamespace(command) => self.put_namespace(command),

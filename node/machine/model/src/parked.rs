@@ -99,6 +99,10 @@ impl Sub {
     pub(crate) fn park_on_demand(&mut self, position: u64) -> Went {
         self.counts.failed += 1;
         self.give_up(position, ForwardOn::Parked);
+        if self.dead_letters && self.forward.parked.is_empty() {
+            self.discard(position);
+            return Went::Left(LeftHow::Discarded);
+        }
         self.park(position, self.settings.on_exhausted() == OnExhausted::ParkKey)
     }
 

@@ -62,6 +62,7 @@ impl Naive {
             is_unswept: false,
             traced: Vec::new(),
             is_trace_cut: false,
+            declared: Default::default(),
         };
         let start = Start { kind: StartKind::Latest.into(), at: 0 };
         let kept = (settings, filter, command.forward.clone(), self.owner);
@@ -108,6 +109,8 @@ impl Naive {
         let (id, position) = (queue.id, queue.next_position() - 1);
         let tokens = queue.subs.values().map(|sub| sub.last_token);
         let token = tokens.fold(queue.last_token, u64::max);
+        self.note_given_up();
+        self.topology(&command.namespace)?.unbind(|one| !one.to_exchange && one.target == command.name);
         self.queues.remove(&path(&command.namespace, &command.name));
         self.remember(&command.namespace, &command.name, Ends { position, token })?;
         self.end_consumers(id, None);

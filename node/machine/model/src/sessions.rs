@@ -1,6 +1,6 @@
 //! Consumer sessions in the reference model.
 
-use quorate_machine::command::{Attach, Away, Credit, Detach, Order};
+use quorate_machine::command::{Attach, Away, Credit, Detach, Order, Role};
 use quorate_machine::effect::Effect;
 use quorate_machine::reply::{Attached, Outcome, Refusal, Reply};
 use quorate_machine::tables::EventKind;
@@ -47,6 +47,7 @@ impl Naive {
         let (sub_id, settings, credit) = (sub.id, sub.settings, sub.credit(command.credit));
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self.consumers.iter().find(|(_, row)| is_it(row)).map(|(id, _)| *id);
+        self.check_role((queue_id, sub_id), known, command)?;
         if known.is_some_and(|id| (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id))
         {
             return Err(invalid("session"));
@@ -75,8 +76,10 @@ impl Naive {
             session_timeout_ms: 0,
             away: Away::No,
             label: String::new(),
+            role: Role::Passive,
         });
         (row.away, row.label) = (Away::No, command.name.clone());
+        let was_active = std::mem::replace(&mut row.role, command.role()) != Role::Passive;
         row.generation += 1;
         row.credit = credit;
         row.credit_bytes = credit_bytes;
@@ -85,6 +88,7 @@ impl Naive {
         self.effects.push(Effect::Attached { consumer, generation, session_timeout_ms });
         let sub = self.sub_of(queue_id, sub_id);
         let leases = sub.held(consumer).into_iter().map(|position| sub.lease(position)).collect();
+        self.used(queue_id, was_active);
         Ok(Reply::Attached(Attached { consumer, generation, resumed: known.is_some(), settings, leases }))
     }
 
@@ -124,8 +128,9 @@ impl Naive {
             self.leaving.insert(consumer, (queue, number, died));
         }
         self.sub_of(queue, number).following.remove(&consumer);
-        self.consumers.remove(&consumer);
+        let was_active = self.consumers.remove(&consumer).is_some_and(|row| row.role != Role::Passive);
         self.effects.push(Effect::Ended { consumer });
+        self.used(queue, was_active);
         Ok(Reply::Done)
     }
 

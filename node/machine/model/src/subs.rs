@@ -34,6 +34,7 @@ impl Sub {
             at: if message.is_lost { At::Done } else { At::Unseen },
             attempt: 1,
             deaths: 0,
+            leases: 0,
             failures: Vec::new(),
             is_kept: false,
         });
@@ -123,6 +124,8 @@ impl Queue {
             owner,
             names: (queue.into(), name.into()),
             given_up: Vec::new(),
+            dead_letters: false,
+            counts_leases: false,
             revision: 1,
             is_paused: false,
             before: self.before,
@@ -287,6 +290,7 @@ impl Naive {
         queue.subs.retain(|_, row| row.id != sub);
         queue.is_unswept = true;
         self.end_consumers(queue_id, Some(sub));
+        self.used(queue_id, false);
         Ok(Reply::Done)
     }
 

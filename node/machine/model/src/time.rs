@@ -54,6 +54,7 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut due: Vec<Due> = Vec::new();
         for queue in self.queues.values() {
+            due.extend(queue.declared.expires_at_ms.map(|time_ms| queue.due(time_ms, Kind::Unused, 0)));
             for sub in queue.subs.values() {
                 due.extend(sub.open().filter_map(|row| sub.due(row)));
             }
@@ -100,7 +101,7 @@ impl Naive {
         let is_behind = self.is_behind();
         let (mut rest, mut steps) = (&due[..], 0);
         while let Some(step) =
-            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Kv).contains(&step.kind))
+            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Unused).contains(&step.kind))
         {
             let given = Due {
                 time_ms: step.time_ms,
@@ -211,6 +212,7 @@ impl Naive {
         let queue = self.queues.values().find(|queue| queue.id == due.queue);
         match due.kind {
             Kind::Producer => self.producers.get(&due.first).is_some_and(|row| row.look_at_ms == due.time_ms),
+            Kind::Unused => queue.is_some(),
             Kind::Kv => true, // nothing else takes keys away in a tick
             Kind::Job => self.jobs.get(&due.first).is_some_and(|job| job.due_ms == due.time_ms),
             Kind::Expiry => queue.is_some_and(|queue| {
@@ -240,6 +242,7 @@ impl Naive {
                 }
                 self.producers.retain(|id, row| *id != due.first || row.look_at_ms > now_ms);
             }
+            Kind::Unused => self.delete_by_id(due.queue),
             Kind::Kv => self.expire_key(due.time_ms),
             _ => {}
         }

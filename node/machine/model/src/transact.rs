@@ -93,6 +93,10 @@ impl Naive {
         for (nth, publish) in (0..).zip(&command.publish) {
             fields::messages(&publish.lengths, &publish.messages)?;
             let messages = cut(&publish.lengths, &publish.messages);
+            if publish.queue == "$exchanges" {
+                self.publish_to_exchanges(command, nth, &messages, &mut done)?;
+                continue;
+            }
             if publish.queue.is_empty() {
                 done.published.extend(self.route(&command.namespace, nth, &messages)?);
                 continue;
@@ -152,7 +156,7 @@ impl Naive {
         Ok(())
     }
 
-    fn publish_to(
+    pub(crate) fn publish_to(
         &mut self,
         (namespace, name): (&str, &str),
         messages: &[Bytes],

@@ -31,7 +31,8 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
         Op::DeleteQueue(one) => names(&one.namespace, &[("name", &one.name)]),
         Op::Purge(one) => names(&one.namespace, &[("name", &one.name)]),
         Op::CreateSub(one) => {
-            names(&one.namespace, &[("queue", &one.queue), ("name", &one.name)])?;
+            names(&one.namespace, &[("queue", &one.queue)])?;
+            require(fields::is_name(&one.name), "name")?;
             fields::settings(&one.settings)?;
             filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)?;
@@ -85,6 +86,7 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
         Op::Transact(one) => transact(one),
         Op::Attach(one) => {
             of_sub(&one.namespace, &one.queue, ("subscription", &one.subscription))?;
+            require((0..3).contains(&one.role), "role")?;
             fields::attach(one).map(drop)
         }
         Op::Credit(one) => fields::credit(one.credit),
@@ -92,18 +94,30 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             counts("ranges", one.ranges.iter())?;
             reasons(&one.reasons)
         }
+        Op::DeclareQueue(one) => validate(&Op::CreateQueue(one.create.clone())),
+        Op::RenewQueue(one) => names(&one.namespace, &[("name", &one.name)]),
+        Op::RemoveQueue(one) => names(&one.namespace, &[("name", &one.name)]),
+        Op::DeclareExchange(one) => {
+            names(&one.namespace, &[("name", &one.name)])?;
+            require((0..4).contains(&one.exchange.kind), "kind")
+        }
+        Op::RemoveExchange(one) => names(&one.namespace, &[("name", &one.name)]),
+        Op::Bind(one) => {
+            names(&one.namespace, &[("source", &one.binding.source), ("target", &one.binding.target)])
+        }
         _ => Ok(()),
     }
 }
 
 fn names(namespace: &str, given: &[(&'static str, &str)]) -> Result<(), Refusal> {
     require(namespace.is_empty() || fields::is_name(namespace), "namespace")?;
-    given.iter().try_for_each(|(field, name)| require(fields::is_name(name), field))
+    given.iter().try_for_each(|(field, name)| require(fields::is_queue_name(name), field))
 }
 
 fn of_sub(namespace: &str, queue: &str, (field, sub): (&'static str, &str)) -> Result<(), Refusal> {
     let sub = if sub.is_empty() { "default" } else { sub };
-    names(namespace, &[("queue", queue), (field, sub)])
+    names(namespace, &[("queue", queue)])?;
+    require(fields::is_name(sub), field)
 }
 
 fn filter(given: Option<&Filter>) -> Result<(), Refusal> {
@@ -132,6 +146,7 @@ fn reasons(reasons: &[String]) -> Result<(), Refusal> {
 fn transact(one: &Transact) -> Result<(), Refusal> {
     names(&one.namespace, &[])?;
     require(one.seq > 0 || one.producer == 0 && one.epoch == 0, "seq")?;
+    require((0..3).contains(&one.tolerance), "tolerance")?;
     fields::transaction(one)?;
     for required in &one.require {
         match required.condition.as_ref().ok_or_else(|| invalid("require"))? {
@@ -164,7 +179,10 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
         of_sub("", &parked.queue, ("subscription", &parked.subscription))?;
     }
     for publish in &one.publish {
-        require(publish.queue.is_empty() || fields::is_name(&publish.queue), "queue")?;
+        require(
+            ["", "$exchanges"].contains(&publish.queue.as_str()) || fields::is_queue_name(&publish.queue),
+            "queue",
+        )?;
         batch(&publish.lengths, &publish.messages)?;
     }
     one.put.iter().try_for_each(fields::put)

@@ -33,7 +33,12 @@ pub fn reply(outcome: &Outcome) -> String {
                 .iter()
                 .map(|placed| (placed.nth, &placed.queue, places(&placed.positions)))
                 .collect();
-            format!("at {published:?}, versions {:?}, duplicate {}", done.versions, done.duplicate)
+            format!(
+                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}",
+                done.versions,
+                done.duplicate,
+                [&done.unroutable, &done.rejected]
+            )
         }
         Ok(Reply::Attached(attached)) => {
             let leases: Vec<Lease> = attached.leases.iter().flat_map(singles).collect();
@@ -194,7 +199,15 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
         let mut within = queue.batches.iter().filter(|batch| !batch.is_past);
         within.next().and_then(|batch| queue.too_old_ms(batch))
     });
-    of_rows.chain(of_expiries).chain(of_producers).chain(of_jobs).chain(of_state).chain(of_ages).min()
+    let of_unused = naive.queues.values().filter_map(|queue| queue.declared.expires_at_ms);
+    of_rows
+        .chain(of_unused)
+        .chain(of_expiries)
+        .chain(of_producers)
+        .chain(of_jobs)
+        .chain(of_state)
+        .chain(of_ages)
+        .min()
 }
 
 /// A message has a deadline for its expiry until a tick has passed over it, or it is no longer stored:

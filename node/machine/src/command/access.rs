@@ -7,6 +7,8 @@ use super::{Permission, Publish, Transact};
 pub enum Access<'a> {
     /// This permission on the named queue.
     Queue(Permission, &'a str),
+    /// Any permission on the named queue.
+    AnyOn(&'a str),
     /// This permission on anything in the namespace.
     Namespace(Permission),
     /// Permission to publish to the queue, or to each subject of the messages.

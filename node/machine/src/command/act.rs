@@ -108,4 +108,12 @@ pub enum Act {
     UpdateSchedule = 26,
     /// It was deleted.
     DeleteSchedule = 27,
+    /// An exchange was declared.
+    CreateExchange = 28,
+    /// An exchange was deleted.
+    DeleteExchange = 29,
+    /// A binding was added.
+    CreateBinding = 30,
+    /// A binding was removed.
+    DeleteBinding = 31,
 }

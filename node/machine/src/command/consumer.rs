@@ -29,6 +29,9 @@ pub struct Attach {
     /// It gets no more messages while it holds so many bytes of them; 0: the default.
     #[prost(uint64, tag = "8")]
     pub credit_bytes: u64,
+    /// A [`Role`](super::Role). Since version 5.
+    #[prost(enumeration = "super::Role", tag = "9")]
+    pub role: i32,
 }
 
 /// Replaces a consumer's credit.

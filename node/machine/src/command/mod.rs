@@ -20,8 +20,10 @@ mod settings;
 mod size;
 mod subscription;
 mod table;
+mod topology;
 mod transact;
 mod user;
+mod version;
 
 pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
@@ -36,6 +38,10 @@ pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
 pub use subscription::{CreateSub, DeleteSub, Filter, Pause, Seek, Start, StartKind, UpdateSub};
 pub use table::{Ask, Command, Op};
+pub use topology::{
+    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, ExchangeKind, HeaderRule, Label,
+    QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
+};
 pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
     SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,

@@ -310,4 +310,64 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
+    /// Creates a queue with options, or renews it.
+    27 DeclareQueue {
+        reply: () = Reply::Done => (),
+        validate: validate::declare_queue(c),
+        precheck: Ok(()),
+        apply: ops::declare_queue(tx, &c),
+        weight: SMALL,
+        audit: acts::on_queue(Act::CreateQueue, &c.create.namespace, &c.create.name),
+        access: Access::Queue(Manage, &c.create.name),
+    }
+    /// Keeps an unused queue from expiring.
+    28 RenewQueue {
+        reply: () = Reply::Done => (),
+        validate: validate::queue(&c.namespace, "name", &c.name),
+        precheck: Ok(()),
+        apply: ops::renew_queue(tx, &c),
+        weight: SMALL,
+        audit: None,
+        access: Access::AnyOn(&c.name),
+    }
+    /// Deletes a queue if it is unused or empty.
+    29 RemoveQueue {
+        reply: () = Reply::Done => (),
+        validate: validate::queue(&c.namespace, "name", &c.name),
+        precheck: Ok(()),
+        apply: ops::remove_queue(tx, &c),
+        weight: WHOLE_ENTRY,
+        audit: acts::on_queue(Act::DeleteQueue, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+    /// Creates an exchange.
+    30 DeclareExchange {
+        reply: () = Reply::Done => (),
+        validate: validate::declare_exchange(c),
+        precheck: Ok(()),
+        apply: ops::declare_exchange(tx, &c),
+        weight: SMALL,
+        audit: acts::on_queue(Act::CreateExchange, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+    /// Deletes an exchange. The reply is false if bindings are left, and the command has to be repeated.
+    31 RemoveExchange {
+        reply: bool = Reply::ExchangeRemoved { is_gone } => is_gone,
+        validate: validate::queue(&c.namespace, "name", &c.name),
+        precheck: Ok(()),
+        apply: ops::remove_exchange(tx, &c),
+        weight: 2 * WHOLE_ENTRY,
+        audit: acts::on_queue(Act::DeleteExchange, &c.namespace, &c.name),
+        access: Access::Queue(Manage, &c.name),
+    }
+    /// Adds or removes a binding.
+    32 Bind {
+        reply: () = Reply::Done => (),
+        validate: validate::bind(c),
+        precheck: Ok(()),
+        apply: ops::bind(tx, &c),
+        weight: INCREMENTAL,
+        audit: acts::bind(c),
+        access: Access::Queue(Manage, &c.binding.target),
+    }
 }

@@ -49,6 +49,9 @@ pub struct Transact {
     /// Parked messages to take out of their subscriptions, after that.
     #[prost(message, repeated, tag = "12")]
     pub take_parked: Vec<TakeParked>,
+    /// A [`Tolerance`](super::Tolerance). Since version 5.
+    #[prost(enumeration = "super::Tolerance", tag = "13")]
+    pub tolerance: i32,
 }
 
 /// A message that is not due yet, which a transaction cancels in every subscription.

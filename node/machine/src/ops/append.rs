@@ -199,8 +199,9 @@ pub(super) fn write<S: Store>(
     let all = (tx.queue(id)?.next_position, lengths.len() as u64);
     trace::note_all(tx, id, all, EventKind::Published, producer)?;
     tx.namespace(id.namespace)?.bytes += bytes.len() as u64;
+    let priority_max = if tx.version >= crate::versions::EXCHANGES { PRIORITY_MAX } else { 9 };
     let queue = tx.queue(id)?;
-    let columns = columns(messages, published_at_ms, &queue.settings);
+    let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
     let row = Chunk::encode(published_at_ms, queue.bytes_published, lengths, bytes, &columns);
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
@@ -223,7 +224,7 @@ pub(super) fn write<S: Store>(
 }
 
 /// What the queue has to know of the messages, if there is anything to know.
-fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings) -> Columns {
+fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings, priority_max: u32) -> Columns {
     let mut columns = Columns { forwarded: messages.forwarded, ..Columns::default() };
     let (ttl_ms, hashed) = (settings.ttl_ms, settings.retain.latest_per_key);
     let attributes = messages.attributes | if hashed { KEYED } else { 0 };
@@ -253,8 +254,7 @@ fn columns(messages: Messages<'_>, now_ms: u64, settings: &QueueSettings) -> Col
             columns.expires_ms.push(if ttl_ms == 0 { 0 } else { due_ms.saturating_add(ttl_ms) });
         }
         if attributes & PRIORITISED != 0 {
-            // Above 9 it was not admitted.
-            columns.priorities.push(message.priority.min(PRIORITY_MAX) as u8);
+            columns.priorities.push(message.priority.min(priority_max) as u8);
         }
         if attributes & IDENTIFIED != 0 {
             columns.ids.push(id_of(&message.id));

@@ -1,6 +1,6 @@
 //! Opens or resumes a consumer session.
 
-use crate::command::{Attach, Away};
+use crate::command::{Attach, Away, Role};
 use crate::effect::Effect;
 use crate::error::{Done, Stop};
 use crate::limits::{
@@ -26,6 +26,9 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
     let sub = lookup::sub(&tx.rows, queue, &command.subscription)?;
     let known = row::get_u64(&tx.rows, &key::consumer_name(queue.namespace, session))?;
     let its = known.map_or(Ok(None), |consumer| tx.sub_of(consumer))?;
+    let resumed = known.filter(|_| its == Some(sub));
+    let (before, role) = (resumed.map(|id| tx.consumer(id).map(Consumer::role)).transpose()?, command.role());
+    check_role(tx.sub(sub)?, before, role, &command.queue)?;
     let consumer = match (known, its) {
         (Some(consumer), Some(its)) if its == sub => consumer,
         (Some(_), Some(_)) => {
@@ -34,6 +37,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         }
         (over, _) => add(tx, sub, session, over)?,
     };
+    tx.sub(sub)?.change_role(before.unwrap_or_default(), role);
     let credit = credit_in(tx.sub(sub)?, command.credit);
     tx.set_consumer(consumer, |row| {
         if let Some(row) = row {
@@ -42,19 +46,35 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
             row.credit_bytes = credit_bytes;
             row.session_timeout_ms = session_timeout_ms;
             row.label = command.name;
+            row.role = role.into();
         }
     })?;
     tx.touch(sub);
     let generation = tx.consumer(consumer)?.generation;
     tx.effects.push(Effect::Attached { consumer, generation, session_timeout_ms });
     let held = runs::held(&tx.rows, sub, consumer, 0, u64::MAX)?;
-    Ok(Reply::Attached(Attached {
+    let attached = Attached {
         consumer,
         generation,
         resumed: its.is_some(),
         settings: tx.sub(sub)?.settings,
         leases: held.iter().filter_map(|run| run.lease(sub)).map(|(_, lease)| lease).collect(),
-    }))
+    };
+    super::lifetime::used(tx, queue, before.is_some_and(|before| before != Role::Passive))?;
+    Ok(Reply::Attached(attached))
+}
+
+/// An exclusive consumer shares its subscription with passive ones only.
+fn check_role(sub: &Sub, before: Option<Role>, role: Role, queue: &str) -> Result<(), Refusal> {
+    let own = u32::from(before.is_some_and(|before| before != Role::Passive));
+    let what = match role {
+        Role::Shared | Role::Exclusive if sub.exclusive && before != Some(Role::Exclusive) => {
+            "an exclusive consumer"
+        }
+        Role::Exclusive if sub.active() > own => "consumers",
+        _ => return Ok(()),
+    };
+    Err(Refusal::InUse { name: queue.into(), what })
 }
 
 /// How long the session outlives its stream.

@@ -16,7 +16,7 @@ use crate::{quotas, routes, settings, tombstone};
 
 pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
-    let name = Name::of("name", &command.name)?;
+    let name = Name::queue("name", &command.name)?;
     let resolved = settings::resolve(&command.settings)?;
     let queue_settings = settings::resolve_queue(&command.queue)?;
     let filter = filter::check(command.filter.as_ref())?;

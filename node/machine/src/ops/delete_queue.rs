@@ -1,22 +1,49 @@
 //! Deletes a queue. Its names are removed and its sessions become unusable immediately. Sessions are cleaned
 //! up within the entry's work budget; later ticks remove the rest, along with its messages and leases.
 
-use crate::command::DeleteQueue;
+use crate::command::{DeleteQueue, RemoveQueue};
 use crate::error::Done;
+use crate::exchanges;
 use crate::lookup;
 use crate::names::Name;
-use crate::reply::Reply;
+use crate::reply::{Refusal, Reply};
 use crate::routes;
-use crate::store::{Read, Store};
+use crate::store::{Read, Store, StoreError};
 use crate::subs::following;
 use crate::tables::row::{Queue, Sub};
-use crate::tables::{Key, SubId, Table, key};
+use crate::tables::{Key, QueueId, SubId, Table, key};
 use crate::tombstone;
 use crate::tx::Tx;
 
 pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
-    let name = Name::of("name", &command.name)?;
+    delete(tx, id, Name::queue("name", &command.name)?)?;
+    Ok(Reply::Done)
+}
+
+pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) -> Done {
+    let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
+    let queue = tx.queue(id)?.clone();
+    let (mut has_consumers, mut has_messages) = (false, false);
+    for sub in &queue.subs {
+        let sub = tx.sub(SubId { queue: id, sub: *sub })?;
+        has_consumers |= sub.active() > 0;
+        has_messages |= sub.length(&queue) > sub.parked + sub.leased;
+    }
+    let obstacles =
+        [(command.if_unused && has_consumers, "consumers"), (command.if_empty && has_messages, "messages")];
+    if let Some((_, what)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+        return Err(Refusal::InUse { name: command.name.clone(), what }.into());
+    }
+    delete(tx, id, Name::queue("name", &command.name)?)?;
+    Ok(Reply::Done)
+}
+
+pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) -> Result<(), StoreError> {
+    if tx.version >= crate::versions::EXCHANGES {
+        exchanges::options::remove(tx, id)?;
+        exchanges::remove::bindings_to(tx, id.namespace, false, name.as_str())?;
+    }
     tx.rows.delete(&key::queue_name(id.namespace, name))?;
     let Queue { subs, next_position, first_token: mut next_token, .. } = tx.queue(id)?.clone();
     let (held, mut seats) = (subs.len() as u64, Vec::new());
@@ -52,5 +79,5 @@ pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) 
     for seat in seats {
         following::begin_to_end(tx, seat)?;
     }
-    Ok(Reply::Done)
+    Ok(())
 }

@@ -32,6 +32,7 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     let counts = tx.namespace(queue.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(1);
     following::begin_to_end(tx, SubId { sub: seat, ..id })?;
+    super::lifetime::used(tx, id.queue, false)?;
     Ok(Reply::Done)
 }
 

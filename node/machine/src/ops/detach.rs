@@ -12,9 +12,11 @@ use crate::tx::Tx;
 
 pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
     let sub = current(tx, command.consumer, command.generation)?;
+    let was_active = tx.consumer(command.consumer)?.role() != crate::command::Role::Passive;
     session_end::begin(tx, sub, command.consumer, command.died)?;
     following::forget(tx, command.consumer)?;
     tx.effects.push(Effect::Ended { consumer: command.consumer });
     tx.touch(sub);
+    super::lifetime::used(tx, sub.queue, was_active)?;
     Ok(Reply::Done)
 }

@@ -164,7 +164,9 @@ fn send<S: Store>(
 ) -> Result<(), StoreError> {
     let position = of.first_position + number as u64;
     let run = Run::fresh(position, 1, State::Ready);
-    if !Owners::default().may_forward(&tx.rows, of.owner.as_ref(), (&of.from_queue, &of.to))? {
+    if of.dead_letter.is_none()
+        && !Owners::default().may_forward(&tx.rows, of.owner.as_ref(), (&of.from_queue, &of.to))?
+    {
         return account(tx, of, &run, Err("the rule's owner lacks permission"));
     }
     let queue = QueueId { namespace: of.namespace, queue: of.queue };
@@ -176,6 +178,10 @@ fn send<S: Store>(
         bytes.ok_or_else(|| StoreError(format!("{queue:?}: the body at {} is too short", of.chunk)))?;
     // What cannot be read was not admitted.
     let message = Message::decode(body.slice_ref(bytes)).unwrap_or_default();
+    if let Some(to) = &of.dead_letter {
+        let problem = super::dead_letter::publish(tx, of, to, &message)?;
+        return account(tx, of, &run, problem.map_or(Ok(()), Err));
+    }
     let done = match publish(tx, of, position, message) {
         Ok(()) => Ok(()),
         Err(Stop::Refused(refusal)) => Err(match refusal {
@@ -221,10 +227,12 @@ fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Me
     let through = through.filter(|_| of.were_forwarded || version < OWNERS);
     let through = through.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
     let mut through: Vec<&str> = through.split(',').filter(|name| !name.is_empty()).collect();
-    if !through.contains(&of.from_queue.as_str()) {
-        through.push(&of.from_queue);
+    // No name has a tab.
+    let [from, to] = [&of.from_queue, &of.to].map(|name| name.replace(',', "\t"));
+    if !through.contains(&from.as_str()) {
+        through.push(&from);
     }
-    if through.len() > FORWARD_THROUGH_MAX || through.contains(&of.to.as_str()) {
+    if through.len() > FORWARD_THROUGH_MAX || through.contains(&to.as_str()) {
         return Err(Refusal::Invalid { field: "forward", problem: "a circle".into() });
     }
     let on = ForwardOn::try_from(of.on).unwrap_or(ForwardOn::Unspecified);

@@ -74,6 +74,10 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
     if row.queues > 0 || row.kv_keys > 0 {
         return Err(Refusal::NamespaceInUse { queues: row.queues, keys: row.kv_keys }.into());
     }
+    let bindings = key::bindings(id);
+    if row.exchanges > 0 || tx.rows.uncounted().first(&bindings, &bindings.end())?.is_some() {
+        return Err(Refusal::InUse { name: name.as_str().into(), what: "exchanges" }.into());
+    }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
     let floor = all.floor.unwrap_or_default();

@@ -44,7 +44,7 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let next = tx.queue(queue)?.next_position;
     trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
-        purge_sub(tx, sub, Name::stored(&name)?, held)?;
+        purge_sub(tx, sub, Name::of("name", &name).map_err(|e| StoreError(e.to_string()))?, held)?;
     }
     sweep_chunks(tx, queue)?;
     Ok(Reply::Done)
@@ -142,6 +142,7 @@ fn renumber<S: Store>(
     let new = add_sub(tx, id.queue, name, old.settings, filter.as_ref(), start)?;
     let sub = tx.sub(new)?;
     (sub.next_token, sub.revision, sub.last_served) = (old.next_token, old.revision, old.last_served);
+    (sub.passive, sub.exclusive, sub.dead_letters) = (old.passive, old.exclusive, old.dead_letters);
     (sub.paused, sub.paused_ms) = (old.paused, old.paused_ms);
     (sub.consumers, sub.left_ms, sub.seat) = (old.consumers, old.left_ms, old.seat);
     if let Some(row) = tx.rows.get(&key::forward(id))? {

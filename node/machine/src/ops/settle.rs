@@ -99,6 +99,10 @@ pub(super) fn carry_out<S: Store>(
                 tx.sub(sub)?.counts.failed += part.count;
                 failures::note(tx, sub, &mut part, reason)?;
                 forward::note(tx, sub, &part, ForwardOn::Parked)?;
+                if forward::dead_letters_parked(tx, sub)? && !planted(Bug::DeadLetterStays) {
+                    leave_leased(tx, sub, &part, Why::Discarded)?;
+                    continue;
+                }
                 let whole_key = settings.on_exhausted() == OnExhausted::ParkKey;
                 park(tx, sub, part, whole_key, &mut behind)?;
             }

@@ -99,6 +99,7 @@ fn carry_out<S: Store>(
         Some(Due::Job) => {
             unpark::carry_on(tx, row).map(|()| Some(Part { queue: 0, sub: 0, first: 0, end: 0 }))
         }
+        Some(Due::Unused) => super::lifetime::expire(tx, row).map(|()| None),
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;

@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, Messages};
+use super::bounds::Bounds;
 use super::producer_session::current_in;
 use super::ranges::Range;
 use super::{put, require, reschedule, settle};
 use crate::command::{PublishTo, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
-use crate::limits::{COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX, TRANSACTIONS_UNACKED_MAX};
+use crate::limits::TRANSACTIONS_UNACKED_MAX;
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
 use crate::store::{Store, StoreError};
 use crate::subs::park;
@@ -45,7 +46,10 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         let mut done = Transacted::default();
         for (nth, publish) in (0..).zip(&command.publish) {
-            publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?;
+            match publish.queue == quorate_terms::routing::EXCHANGES {
+                true => super::routed::publish(tx, namespace, (command, nth), &mut bounds, &mut done)?,
+                false => publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?,
+            }
         }
         for put in &command.put {
             done.versions.push(put::put(tx, namespace, put)?);
@@ -54,33 +58,6 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         Ok(done)
     })?;
     committed(tx, command, acked_seq, done)
-}
-
-/// What a transaction is bounded by that only the state tells: nothing of it can be left to the next entry.
-struct Bounds {
-    /// Rows that were touched before it.
-    begun: u64,
-    /// Subscriptions of the queues that it published to.
-    reached: u64,
-}
-
-impl Bounds {
-    fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Stop> {
-        if tx.rows.touched() - self.begun <= COMMAND_ROWS_MAX {
-            return Ok(());
-        }
-        let what = "rows that a transaction touches (settle, publish or put less in it)";
-        Err(Refusal::LimitReached { what, limit: COMMAND_ROWS_MAX }.into())
-    }
-
-    fn reach<S: Store>(&mut self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
-        self.reached += tx.queue(queue)?.subs.len() as u64;
-        if self.reached <= TRANSACTION_REACH_MAX {
-            return Ok(());
-        }
-        let what = "subscriptions that the publishes of a transaction reach";
-        Err(Refusal::LimitReached { what, limit: TRANSACTION_REACH_MAX }.into())
-    }
 }
 
 /// Acknowledgements and extensions first, then what goes back or is parked, as [`super::settle()`] does it.

@@ -5,7 +5,7 @@ use super::rows::{self, queue_row, sub_row};
 use super::stat::{self, Stat};
 use crate::command::{Filter, Forward, QueueSettings, Settings};
 use crate::error::Stop;
-use crate::limits::{NAME_BYTES_MAX, PAGE_MAX};
+use crate::limits::{PAGE_MAX, QUEUE_NAME_BYTES_MAX};
 use crate::lookup;
 use crate::names::Name;
 use crate::store::{Read, StoreError};
@@ -74,7 +74,7 @@ pub(super) fn page<T>(
     let limit = if limit == 0 { PAGE_MAX } else { limit.min(PAGE_MAX) } as usize;
     let all = key::queue_names(namespace);
     let end = all.end();
-    let mut from = rows::behind(&all, after, NAME_BYTES_MAX)?;
+    let mut from = rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?;
     let mut found = Vec::new();
     while let Some((key, value)) = store.first(&from, &end)? {
         if found.len() == limit {

@@ -440,7 +440,8 @@ fn lease_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, consumer: u64, part: Run) 
         sub.next_token += part.count;
     }
     let deadline_ms = now_ms.saturating_add(sub.settings.lease_ms);
-    let run = Run { state: State::Leased { consumer, first_token, deadline_ms }, ..part };
+    let leases = (part.leases.min(2) + u32::from(tx.version >= crate::versions::EXCHANGES)).min(2);
+    let run = Run { state: State::Leased { consumer, first_token, deadline_ms }, leases, ..part };
     runs::write(tx, id, &run)?;
     runs::count(tx, id, &run)?;
     if let Some((consumer, lease)) = run.lease(id) {

@@ -158,7 +158,7 @@ fn end<S: Store>(tx: &mut Tx<'_, S>, seat: SubId, mut in_any_case: bool) -> Resu
 /// Removes a consumer's rows, but for its leases.
 pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), StoreError> {
     let row = tx.consumer(consumer)?;
-    let (session, seat) = (row.session.clone(), row.seat_id());
+    let (session, seat, role) = (row.session.clone(), row.seat_id(), row.role());
     tx.rows.delete(&key::consumer_name(seat.queue.namespace, SessionName::stored(&session)?))?;
     tx.rows.remove(&key::sub_consumer(seat, consumer), &[])?;
     let counts = tx.namespace(seat.queue.namespace)?;
@@ -167,6 +167,7 @@ pub(crate) fn forget<S: Store>(tx: &mut Tx<'_, S>, consumer: u64) -> Result<(), 
         let now_ms = tx.now_ms;
         let row = tx.sub(sub)?;
         row.consumers = row.consumers.saturating_sub(1);
+        row.change_role(role, crate::command::Role::Shared);
         row.left_ms = if row.consumers == 0 { now_ms } else { 0 };
     }
     tx.set_consumer(consumer, |row| *row = None)

@@ -14,7 +14,7 @@ use crate::tx::Tx;
 /// Whether a subscription of a queue can have these rules.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
     for to in rules.queues() {
-        Name::of("forward", to)?;
+        Name::queue("forward", to)?;
         if to == queue {
             let problem = format!("queue {to} cannot forward to itself; choose another queue");
             return Err(Refusal::Invalid { field: "forward", problem: problem.into() });
@@ -26,7 +26,7 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 /// Refuses rules that name a queue which does not exist: mostly that is a slip. It may be deleted later.
 pub(crate) fn find(rows: &impl Read, namespace: u32, rules: &Forward) -> Result<(), Stop> {
     for to in rules.queues() {
-        if rows.get(&key::queue_name(namespace, Name::of("forward", to)?))?.is_none() {
+        if rows.get(&key::queue_name(namespace, Name::queue("forward", to)?))?.is_none() {
             return Err(Refusal::UnknownQueue(to.into()).into());
         }
     }
@@ -67,14 +67,9 @@ pub(crate) fn note<S: Store>(
     run: &Run,
     on: ForwardOn,
 ) -> Result<(), StoreError> {
-    if !tx.sub(sub)?.forwards {
-        return Ok(());
-    }
-    let row: Forwarding = row::get(&tx.rows, &key::forward(sub))?
-        .ok_or_else(|| StoreError(format!("missing forward rules record for {sub:?}")))?;
-    let to = row.rules.to(on);
+    let Some(rule) = rule(tx, sub, on)? else { return Ok(()) };
     let mut at = run.first;
-    while !to.is_empty() && at < run.end() {
+    while at < run.end() {
         let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
         // Each has reasons of its own, if any has.
         let stop = if run.noted { at + 1 } else { chunk.end().min(run.end()) };
@@ -91,16 +86,47 @@ pub(crate) fn note<S: Store>(
             attempt: run.attempt,
             deaths: run.deaths,
             reason,
-            from_queue: row.queue.clone(),
-            from_subscription: row.subscription.clone(),
-            to: to.into(),
-            owner: row.owner.clone(),
             were_forwarded: chunk.was_forwarded(),
+            ..rule.clone()
         };
         tx.unsent.push(unsent);
         at = stop;
     }
     Ok(())
+}
+
+/// Whether a message that a consumer parks goes to a dead-letter exchange instead.
+pub(crate) fn dead_letters_parked<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<bool, StoreError> {
+    Ok(tx.sub(sub)?.dead_letters && of(&tx.rows, sub)?.parked.is_empty())
+}
+
+/// Where copies go on an event: by the forward rule, or else to the dead-letter exchange.
+fn rule<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, on: ForwardOn) -> Result<Option<Unsent>, StoreError> {
+    if tx.sub(sub)?.forwards {
+        let Forwarding { rules, queue: from_queue, subscription: from_subscription, owner } =
+            row::get(&tx.rows, &key::forward(sub))?
+                .ok_or_else(|| StoreError(format!("missing forward rules record for {sub:?}")))?;
+        if !rules.to(on).is_empty() {
+            return Ok(Some(Unsent {
+                from_queue,
+                from_subscription,
+                to: rules.to(on).into(),
+                owner,
+                ..Unsent::default()
+            }));
+        }
+    }
+    if !tx.sub(sub)?.dead_letters {
+        return Ok(None);
+    }
+    let row = crate::exchanges::options::of(tx, sub.queue)?.unwrap_or_default();
+    Ok(row.options.dead_letter.map(|to| Unsent {
+        from_queue: row.name,
+        to: format!("exchange {:?}", to.exchange),
+        owner: row.owner,
+        dead_letter: Some(to),
+        ..Unsent::default()
+    }))
 }
 
 fn last_reason<S: Store>(tx: &Tx<'_, S>, sub: SubId, position: u64) -> Result<String, StoreError> {

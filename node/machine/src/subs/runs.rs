@@ -31,6 +31,8 @@ pub(crate) struct Run {
     pub(crate) noted: bool,
     /// How many consumers died with them in hand, one after the other.
     pub(crate) deaths: u32,
+    /// How often they were leased since version 5, up to 2.
+    pub(crate) leases: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +66,7 @@ impl Run {
 
     /// Messages that nobody has had yet.
     pub(crate) fn fresh(first: u64, count: u64, state: State) -> Run {
-        Run { first, count, attempt: 1, state, priority: 0, kept: false, noted: false, deaths: 0 }
+        Run { first, count, attempt: 1, state, priority: 0, kept: false, noted: false, deaths: 0, leases: 0 }
     }
 
     /// Whether it may be one of them that consumers die of: then each goes to somebody who holds nothing
@@ -100,6 +102,7 @@ impl Run {
             count: u32::try_from(self.count).unwrap_or(u32::MAX),
             first_token,
             attempt: self.attempt,
+            redelivered: self.leases > 1,
             deadline_ms,
         };
         Some((consumer, lease))
@@ -113,6 +116,7 @@ impl Run {
             kept: self.kept,
             noted: self.noted,
             deaths: self.deaths,
+            leases: self.leases,
             ..row::Run::default()
         };
         match self.state {
@@ -151,8 +155,8 @@ impl Run {
         let priority = u8::try_from(row.priority)
             .map_err(|_| StoreError(format!("a message range has invalid priority {}", row.priority)))?;
         let first = key::last_u64(key)?;
-        let row::Run { count, attempt, kept, noted, deaths, .. } = row;
-        Ok(Run { first, count, attempt, state, priority, kept, noted, deaths })
+        let row::Run { count, attempt, kept, noted, deaths, leases, .. } = row;
+        Ok(Run { first, count, attempt, state, priority, kept, noted, deaths, leases })
     }
 }
 

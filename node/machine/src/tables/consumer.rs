@@ -47,6 +47,9 @@ pub(crate) struct Consumer {
     /// Where it is if it has no stream.
     #[prost(enumeration = "Away", tag = "14")]
     pub away: i32,
+    /// Since version 5.
+    #[prost(enumeration = "crate::command::Role", tag = "15")]
+    pub role: i32,
 }
 
 impl Consumer {

@@ -60,6 +60,9 @@ pub(crate) struct Unsent {
     /// The messages were forwarded to their queue, not published by a client.
     #[prost(bool, tag = "16")]
     pub were_forwarded: bool,
+    /// They go to this exchange instead of a queue.
+    #[prost(message, optional, tag = "17")]
+    pub dead_letter: Option<crate::command::DeadLetter>,
 }
 
 impl Unsent {

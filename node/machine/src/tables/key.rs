@@ -3,6 +3,7 @@
 mod catalogue;
 mod deadline;
 mod receipt;
+mod topology;
 
 use std::ops::Deref;
 
@@ -14,6 +15,7 @@ use crate::store::StoreError;
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
 pub(crate) use receipt::*;
+pub(crate) use topology::*;
 
 // The longest keys are names under (namespace, queue).
 const _: () = assert!(1 + 4 + 8 + NAME_BYTES_MAX <= KEY_BYTES_MAX);

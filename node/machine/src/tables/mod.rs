@@ -15,7 +15,9 @@ pub(crate) mod lane_page;
 mod namespace;
 mod receipt;
 pub(crate) mod row;
+mod sub;
 pub(crate) mod time;
+mod topology;
 mod trace;
 mod user;
 
@@ -61,7 +63,8 @@ pub enum Table {
     /// What falls due. Key: time (ms), kind (1 byte), then for a lease (1), a retry (2) or a delay (4) the
     /// key of the run, for an idle producer (3) or a job (6) its id, for an expiry (5) namespace, queue and
     /// first position, for the oldest batch that is retained for a time (7) namespace and queue, for a key of
-    /// the KV (8) namespace and key. No value, but for an expiry: how many messages (u32), and of how many
+    /// the KV (8) namespace and key, for an unused queue (9) namespace and queue.
+    /// No value, but for an expiry: how many messages (u32), and of how many
     /// that was carried out already, if of some (u32).
     Deadline = 12,
     /// Key: consumer. Value: `row::Consumer`.
@@ -159,4 +162,14 @@ pub enum Table {
     Trace = 43,
     /// Key: namespace, queue, subscription. Value: `row::Forwarding`. Absent if it forwards nothing.
     Forward = 44,
+    /// Key: namespace, queue. Value: `row::Options`. Absent if it has none.
+    Options = 45,
+    /// Key: namespace, name. Value: `row::OwnedExchange`. Built-in exchanges have no row.
+    Exchange = 46,
+    /// Key: namespace, hash of the source (u128), hash of the lookup key (u64), hash of the binding (u128).
+    /// Value: `row::OwnedBinding`.
+    Binding = 47,
+    /// Bindings by target. Key: namespace, 1 for an exchange or 0 for a queue (1 byte), hash of the target
+    /// (u128), hash of the binding (u128). Value: its key in [`Table::Binding`].
+    Bound = 48,
 }

@@ -52,6 +52,12 @@ pub(crate) struct Namespace {
     /// The same of tokens.
     #[prost(uint64, tag = "16")]
     pub top_token: u64,
+    /// Exchanges that are not built in.
+    #[prost(uint64, tag = "17")]
+    pub exchanges: u64,
+    /// Bindings to auto-delete exchanges. Their limit bounds the work of a chain of deletions.
+    #[prost(uint64, tag = "18")]
+    pub cascading: u64,
 }
 
 impl Namespace {

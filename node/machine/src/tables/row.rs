@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::command::{Order, QueueSettings, Selector, Settings};
+use crate::command::{QueueSettings, Selector};
 use crate::store::{Read, StoreError};
 use crate::tables::Key;
 
@@ -12,6 +12,9 @@ pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Forwarding, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
+pub use super::sub::Counts;
+pub(crate) use super::sub::Sub;
+pub(crate) use super::topology::{Options, OwnedBinding, OwnedExchange};
 pub(crate) use super::trace::{Event, Traced};
 pub(crate) use super::user::{Access, Caller, Owner, User};
 
@@ -120,6 +123,9 @@ pub(crate) struct Queue {
     /// The positions up to this one belong to deleted queues; 0: there are none.
     #[prost(uint64, tag = "16")]
     pub former_last: u64,
+    /// It has a row in [`super::Table::Options`].
+    #[prost(bool, tag = "17")]
+    pub has_options: bool,
 }
 
 /// Positions that were left out.
@@ -179,139 +185,6 @@ pub(crate) struct Routed {
     pub owner: Option<Owner>,
 }
 
-/// See [`super::Table::Sub`].
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Sub {
-    /// Defaults filled in.
-    #[prost(message, required, tag = "1")]
-    pub settings: Settings,
-    /// The first position that was never leased.
-    #[prost(uint64, tag = "2")]
-    pub cursor: u64,
-    /// Of the next lease; starts at the queue's `first_token`.
-    #[prost(uint64, tag = "3")]
-    pub next_token: u64,
-    /// Messages in leased runs.
-    #[prost(uint64, tag = "4")]
-    pub leased: u64,
-    /// Messages in ready runs: below the cursor, and free to be leased.
-    #[prost(uint64, tag = "5")]
-    pub returned: u64,
-    /// Messages in retrying runs.
-    #[prost(uint64, tag = "6")]
-    pub retrying: u64,
-    /// Encoded size of all messages that are done.
-    #[prost(uint64, tag = "7")]
-    pub bytes_done: u64,
-    /// Attached consumers.
-    #[prost(uint32, tag = "8")]
-    pub consumers: u32,
-    /// Those of them that have credit left.
-    #[prost(uint32, tag = "9")]
-    pub waiting: u32,
-    /// The consumer that was served last: the next one is served first.
-    #[prost(uint64, tag = "10")]
-    pub last_served: u64,
-    /// Of settings and filter; starts at 1.
-    #[prost(uint64, tag = "11")]
-    pub revision: u64,
-    #[prost(bool, tag = "12")]
-    pub paused: bool,
-    /// It has a row in [`super::Table::Filter`].
-    #[prost(bool, tag = "13")]
-    pub filtered: bool,
-    /// The first position that it has not looked at; 0: it has seen everything.
-    #[prost(uint64, tag = "14")]
-    pub unseen_from: u64,
-    /// Messages in delayed runs.
-    #[prost(uint64, tag = "15")]
-    pub delayed: u64,
-    /// Messages in parked runs, blocked ones included.
-    #[prost(uint64, tag = "16")]
-    pub parked: u64,
-    /// Messages in waiting runs: behind others of their key.
-    #[prost(uint64, tag = "17")]
-    pub queued: u64,
-    /// Those of them whose key is parked.
-    #[prost(uint64, tag = "18")]
-    pub queued_parked: u64,
-    #[prost(message, required, tag = "19")]
-    pub counts: Counts,
-    /// The number that it had first. Its consumers are listed under it, so that they stay where they are when
-    /// it gets another.
-    #[prost(uint32, tag = "20")]
-    pub seat: u32,
-    /// Messages in ready runs that go out alone; not in order `total`.
-    #[prost(uint64, tag = "21")]
-    pub suspects: u64,
-    /// When it was paused, if it is.
-    #[prost(uint64, tag = "22")]
-    pub paused_ms: u64,
-    /// Since when nobody is attached, if nobody is.
-    #[prost(uint64, tag = "23")]
-    pub left_ms: u64,
-    /// It has a row in [`super::Table::Forward`].
-    #[prost(bool, tag = "24")]
-    pub forwards: bool,
-}
-
-/// What became of a subscription's messages since it began or was moved last.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Counts {
-    /// Messages that were acknowledged.
-    #[prost(uint64, tag = "1")]
-    pub acknowledged: u64,
-    /// Attempts that failed: their lease ended, or their consumer asked for another attempt or for the
-    /// message to be parked.
-    #[prost(uint64, tag = "2")]
-    pub failed: u64,
-    /// Messages that expired.
-    #[prost(uint64, tag = "3")]
-    pub expired: u64,
-    /// Messages that were discarded.
-    #[prost(uint64, tag = "4")]
-    pub discarded: u64,
-    /// Messages that were dropped because the queue was full, or retained them no longer.
-    #[prost(uint64, tag = "5")]
-    pub dropped: u64,
-    /// Copies that its forward rules published.
-    #[prost(uint64, tag = "6")]
-    pub forwarded: u64,
-    /// Copies that its forward rules could not publish.
-    #[prost(uint64, tag = "7")]
-    pub not_forwarded: u64,
-}
-
-impl Sub {
-    pub(crate) fn is_total(&self) -> bool {
-        self.settings.order() == Order::Total
-    }
-
-    pub(crate) fn is_keyed(&self) -> bool {
-        self.settings.order() == Order::Key
-    }
-
-    /// Messages in ready runs that need not go out alone.
-    pub(crate) fn in_company(&self) -> u64 {
-        self.returned.saturating_sub(self.suspects)
-    }
-
-    /// Messages that are not done; those that it has not looked at yet included.
-    pub(crate) fn length(&self, queue: &Queue) -> u64 {
-        self.in_runs() + queue.published_from(self.cursor)
-    }
-
-    /// Those that have rows.
-    pub(crate) fn in_runs(&self) -> u64 {
-        self.leased + self.returned + self.retrying + self.delayed + self.parked + self.queued
-    }
-
-    /// The position after the last that it has looked at, if the queue ends before `tail`.
-    pub(crate) fn seen_end(&self, tail: u64) -> u64 {
-        if self.unseen_from == 0 { tail } else { self.unseen_from }
-    }
-}
-
 /// See [`super::Table::Run`]; decoded by `runs.rs`.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Run {
@@ -342,6 +215,9 @@ pub(crate) struct Run {
     /// How many consumers died with them in hand, one after the other.
     #[prost(uint32, tag = "10")]
     pub deaths: u32,
+    /// How often they were leased since version 5, up to 2.
+    #[prost(uint32, tag = "11")]
+    pub leases: u32,
 }
 
 /// See [`super::Table::Lane`].

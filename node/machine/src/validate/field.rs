@@ -19,7 +19,7 @@ pub(super) fn namespace(name: &str) -> Result<(), Refusal> {
 
 pub(crate) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Result<(), Refusal> {
     namespace(namespace_name)?;
-    Name::of(field, name).map(drop)
+    Name::queue(field, name).map(drop)
 }
 
 pub(crate) fn sub(
@@ -37,4 +37,9 @@ pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
         return invalid("id", "position and id are mutually exclusive");
     }
     at_most("id", id.len() as u64, MESSAGE_ID_BYTES_MAX as u64, "bytes")
+}
+
+/// A value of an enumeration.
+pub(super) fn known<T: TryFrom<i32>>(field: &'static str, value: i32) -> Result<(), Refusal> {
+    T::try_from(value).map(drop).or_else(|_| invalid(field, format!("unknown value {value}")))
 }

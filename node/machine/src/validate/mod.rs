@@ -7,6 +7,7 @@
 mod content;
 mod field;
 mod messages;
+mod topology;
 mod transact;
 mod user;
 
@@ -14,6 +15,7 @@ pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};
 pub(crate) use messages::{publish, settle};
+pub(crate) use topology::{bind, declare_exchange, declare_queue};
 pub(crate) use transact::transact;
 pub(crate) use user::put_user;
 
@@ -89,6 +91,7 @@ pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
 
 pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, ("subscription", &command.subscription))?;
+    field::known::<crate::command::Role>("role", command.role)?;
     SessionName::of(&command.session)?;
     at_most("name", command.name.len() as u64, CONSUMER_LABEL_BYTES_MAX as u64, "bytes")?;
     at_most("credit", command.credit.into(), CREDIT_MAX.into(), "messages")?;

@@ -20,27 +20,28 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     if has_session && command.seq == 0 {
         return invalid("seq", "must be at least 1");
     }
+    super::field::known::<crate::command::Tolerance>("tolerance", command.tolerance)?;
     counts(command)?;
     for part in &command.require {
         require(part)?;
     }
     reasons(&command.reasons)?;
     for SettleLease { queue, subscription, range } in &command.settle {
-        Name::of("queue", queue)?;
+        Name::queue("queue", queue)?;
         Name::or_default("subscription", subscription)?;
         Range::check(range, &command.reasons)?;
     }
     for Cancel { queue, position, id, .. } in &command.cancel {
-        Name::of("queue", queue)?;
+        Name::queue("queue", queue)?;
         message(*position, id)?;
     }
     for TakeParked { queue, subscription, .. } in &command.take_parked {
-        Name::of("queue", queue)?;
+        Name::queue("queue", queue)?;
         Name::or_default("subscription", subscription)?;
     }
     for part in &command.publish {
-        if !part.queue.is_empty() {
-            Name::of("queue", &part.queue)?;
+        if !["", quorate_terms::routing::EXCHANGES].contains(&part.queue.as_str()) {
+            Name::queue("queue", &part.queue)?;
         }
         batch(&part.lengths, part.messages.len())?;
     }
@@ -77,13 +78,13 @@ fn require(require: &Require) -> Result<(), Refusal> {
     match &require.condition {
         None => invalid("require", "a precondition is empty or unsupported by this version"),
         Some(Condition::Version(RequireVersion { key, .. })) => KvKey::of(key).map(drop),
-        Some(Condition::Tail(RequireTail { queue, .. })) => Name::of("queue", queue).map(drop),
+        Some(Condition::Tail(RequireTail { queue, .. })) => Name::queue("queue", queue).map(drop),
         Some(Condition::LengthBelow(RequireLengthBelow { queue, subscription, .. })) => {
-            Name::of("queue", queue)?;
+            Name::queue("queue", queue)?;
             Name::or_default("subscription", subscription).map(drop)
         }
         Some(Condition::Held(LeaseRange { queue, subscription, first_position, count, first_token })) => {
-            Name::of("queue", queue)?;
+            Name::queue("queue", queue)?;
             Name::or_default("subscription", subscription)?;
             let outcome = Outcome::Extend.into();
             let (first_position, count, first_token) = (*first_position, *count, *first_token);

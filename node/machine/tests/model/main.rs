@@ -17,6 +17,7 @@ mod settings;
 mod settle;
 mod subs;
 mod tally;
+mod topology;
 mod transact;
 mod users;
 
@@ -95,6 +96,24 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
     (setup, prop::collection::vec(some, 1..40)).prop_map(|(setup, all)| {
         let rest = all.into_iter().flatten();
         std::iter::once(setup).chain(rest).collect()
+    })
+}
+
+/// The same, with queue options and exchanges.
+fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
+    let (options, routing) =
+        (prop::array::uniform3(topology::options()), prop::collection::vec(topology::routing(), 0..40));
+    let more = prop::collection::vec(prop::collection::vec(topology::op(), 0..4), 0..40);
+    (entries(), options, routing, more).prop_map(|(mut entries, options, routing, more)| {
+        for (create, twist) in entries[0].ops.iter_mut().zip(options) {
+            *create = Input::Twisted((create.clone(), twist).into());
+        }
+        entries[0].ops.extend(routing);
+        for (entry, ops) in entries[1..].iter_mut().zip(more) {
+            let middle = entry.ops.len() / 2;
+            entry.ops.splice(middle..middle, ops);
+        }
+        entries
     })
 }
 
@@ -237,6 +256,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
             let answer = &expected[expected.len() - 1];
             before.count(&naive, &op, answer, tally);
             subs::count(&naive, &op, answer, tally);
+            topology::count(&naive, answer, tally);
             if let Some(case) = namespaces::case(&op, answer) {
                 *tally.entry(case).or_default() += 1;
             }
@@ -271,6 +291,11 @@ proptest! {
     #[test]
     fn the_machine_is_the_model(entries in entries()) {
         run(entries, Some(Machine::with(ENTRY_ROWS)), &mut Tally::new())?;
+    }
+
+    #[test]
+    fn exchanges_and_queue_options_match_the_model(entries in routed_entries(), rows_max in prop::option::of(1u64..400)) {
+        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS))), &mut Tally::new())?;
     }
 
     /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of
@@ -318,8 +343,13 @@ fn the_search_meets_every_case() {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
+    for _ in 0..CASES_COUNTED / 8 {
+        let case = routed_entries().new_tree(&mut runner).expect("nothing is filtered").current();
+        run(case, None, &mut tally).expect("the model keeps its rules");
+    }
     let rare: Vec<(&str, u64)> = cases::CASES
         .iter()
+        .chain(&topology::CASES)
         .map(|case| (*case, tally.get(case).copied().unwrap_or(0)))
         .filter(|(case, times)| *times < if subs::GOES_ON.contains(case) { 3 } else { 20 })
         .collect();

@@ -47,6 +47,9 @@ pub fn putting() -> impl Strategy<Value = Putting> {
 pub fn placed(mut op: Op) -> Op {
     let (namespace, queues): (&mut String, Vec<&mut String>) = match &mut op {
         Op::CreateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::DeclareQueue(one) => (&mut one.create.namespace, vec![&mut one.create.name]),
+        Op::RenewQueue(one) => (&mut one.namespace, vec![&mut one.name]),
+        Op::RemoveQueue(one) => (&mut one.namespace, vec![&mut one.name]),
         Op::UpdateQueue(one) => (&mut one.namespace, vec![&mut one.name]),
         Op::DeleteQueue(one) => (&mut one.namespace, vec![&mut one.name]),
         Op::Purge(one) => (&mut one.namespace, vec![&mut one.name]),
@@ -66,6 +69,9 @@ pub fn placed(mut op: Op) -> Op {
         }
         Op::OpenProducer(_)
         | Op::CloseProducer(_)
+        | Op::DeclareExchange(_)
+        | Op::RemoveExchange(_)
+        | Op::Bind(_)
         | Op::Credit(_)
         | Op::Detach(_)
         | Op::Settle(_)

@@ -55,6 +55,8 @@ pub enum Input {
     GiveNodeIds { above: u64, count: u64 },
     RaiseVersion { to: u32 },
     BeginEpoch { numbers_from: u64 },
+    Fixed(Box<Op>),
+    Twisted(Box<(Input, crate::topology::Twist)>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -211,6 +213,21 @@ pub fn namespace() -> String {
     "default".into()
 }
 
+fn attach(session: u8, place: Place, credit: u32) -> Op {
+    Op::Attach(Attach {
+        namespace: namespace(),
+        queue: QUEUES[place.0].into(),
+        subscription: sub_name(place.1, credit.is_multiple_of(2)),
+        session: Bytes::from(vec![session; 16]),
+        credit,
+        session_timeout_ms: 5000,
+        name: format!("worker {session}"),
+        // As few as one message has, or as many as some have, or the default.
+        credit_bytes: [0, 1, 40, 200][usize::from(session) % 4],
+        role: 0,
+    })
+}
+
 impl Input {
     pub fn resolve(&self, naive: &Naive) -> Op {
         namespaces::placed(self.resolve_in_default(naive))
@@ -248,17 +265,7 @@ impl Input {
             }
             Input::Publish(publishing) => publishing.resolve(naive),
             Input::Transact(transacting) => transacting.resolve(naive),
-            Input::Attach { session, place, credit } => Op::Attach(Attach {
-                namespace,
-                queue: QUEUES[place.0].into(),
-                subscription: sub_name(place.1, credit % 2 == 0),
-                session: Bytes::from(vec![*session; 16]),
-                credit: *credit,
-                session_timeout_ms: 5000,
-                name: format!("worker {session}"),
-                // As few as one message has, or as many as some have, or the default.
-                credit_bytes: [0, 1, 40, 200][usize::from(*session) % 4],
-            }),
+            Input::Attach { session, place, credit } => attach(*session, *place, *credit),
             Input::Credit { consumer: at, credit, stale, away } => {
                 let (consumer, generation) = consumer(*at);
                 let generation = generation + stale_by(*stale);
@@ -281,6 +288,8 @@ impl Input {
                 Op::RecordAudit(RecordAudit { act: *act, subject, done: true })
             }
             Input::PutNamespace(putting) => putting.resolve(naive),
+            Input::Fixed(op) => (**op).clone(),
+            Input::Twisted(both) => both.1.apply(both.0.resolve_in_default(naive)),
             Input::Tick => Op::Tick(Tick {}),
             Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),
             Input::RaiseVersion { to } => Op::RaiseVersion(RaiseVersion { to: *to }),

@@ -248,6 +248,7 @@ impl Transacting {
             PublishTo { queue, ..publish }
         });
         Op::Transact(Transact {
+            tolerance: 0,
             namespace: namespace(),
             producer,
             epoch,

@@ -223,7 +223,10 @@ fn no_verb_touches_more_rows_than_an_entry_may() {
 }
 
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
-const FEW_ROWS: [&str; 10] = [
+const FEW_ROWS: [&str; 13] = [
+    "DeclareExchange",
+    "DeclareQueue",
+    "RenewQueue",
     "BeginEpoch",
     "CloseProducer",
     "CreateQueue",
@@ -239,7 +242,9 @@ const FEW_ROWS: [&str; 10] = [
 #[test]
 fn every_verb_has_a_case_or_touches_few_rows() {
     let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
-    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).collect();
+    // See `exchanges.rs`.
+    let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
+    let known: BTreeSet<&str> = cases.map(|op| op.name()).chain(FEW_ROWS).chain(with_bindings).collect();
     let missing: Vec<_> = Op::ALL.iter().filter(|(_, name)| !known.contains(name)).collect();
     assert!(
         missing.is_empty(),

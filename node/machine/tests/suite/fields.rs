@@ -79,6 +79,9 @@ fn what_a_version_has_is_written_down() {
             "src/tables/failures.rs",
             "src/tables/forward.rs",
             "src/tables/receipt.rs",
+            "src/tables/sub.rs",
+            "src/tables/topology.rs",
+            "src/tables/consumer.rs",
             "src/reply.rs",
             "src/message.rs",
         ]
@@ -95,7 +98,9 @@ fn what_a_version_has_is_written_down() {
     let kept = crate::common::golden(&format!("v{FORMAT_VERSION}.fields"), &written);
     for version in 1..FORMAT_VERSION {
         let earlier = crate::common::golden(&format!("v{version}.fields"), "");
-        let gone: Vec<&str> = earlier.lines().filter(|field| !found.contains(*field)).collect();
+        // The list of operations grows, and each has a line of its own.
+        let is_gone = |field: &&str| !found.contains(*field) && !field.contains("oneof = \"Verb\"");
+        let gone: Vec<&str> = earlier.lines().filter(is_gone).collect();
         assert!(gone.is_empty(), "version {version} has these: {gone:#?}");
     }
     assert_eq!(

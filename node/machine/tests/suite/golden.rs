@@ -121,6 +121,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     entries.push(batch(1_015, vec![begun.into(), after.into()]));
     entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
+    entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
     entries
 }
 
@@ -420,7 +421,11 @@ fn entries_and_the_rows_they_make_are_as_before() {
             store.rows().map(|(key, value)| format!("{} {}\n", hex(key), hex(value))).collect();
         assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
-        assert_eq!(tables, (1..=43 + u8::from(version >= 2)).collect(), "a row in every table");
+        assert_eq!(
+            tables,
+            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5)).collect(),
+            "a row in every table"
+        );
         assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
     }
 }

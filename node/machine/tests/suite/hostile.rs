@@ -131,7 +131,7 @@ fn valid() -> Vec<Op> {
         Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
         Op::Tick(Tick {}),
     ];
-    all.extend(administrative());
+    all.extend(crate::exchanges::everything_new().into_iter().chain(administrative()));
     all
 }
 
@@ -245,9 +245,9 @@ fn refused() -> Vec<Op> {
     }
     let mut all = vec![
         create("", settings),
-        create(".hidden", settings),
-        create(&"x".repeat(129), settings),
-        create("spaces in it", settings),
+        create("..", settings),
+        create(&"x".repeat(241), settings),
+        create("two\nlines", settings),
         create("jobs", settings),
         create("fine", Settings { order: 7, ..settings }),
         create("fine", Settings { lease_ms: 1, ..settings }),

@@ -14,6 +14,7 @@ mod deaths;
 mod dedup;
 mod delivery;
 mod epoch;
+mod exchanges;
 mod explain;
 mod fields;
 mod forward;

@@ -212,3 +212,17 @@ fn changes_of_a_schedule_are_audited() {
         [Act::CreateSchedule, Act::UpdateSchedule, Act::DeleteSchedule].map(|act| (act, "nightly"))
     );
 }
+
+#[test]
+fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
+    let (mut both, allowed) = (Both::new(5), vec![grant(Permission::Consume, "amq.*")]);
+    both.set(Some(allowed.clone()));
+    both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
+    both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));
+    for (grants, stored) in [(Some(allowed.clone()), 1), (Some(Vec::new()), 1), (Some(allowed), 2), (None, 2)]
+    {
+        both.set(grants);
+        both.run(crate::exchanges::via("amq.topic", ["key"])).expect("it is valid");
+        assert_eq!(both.stored("mine").len(), stored);
+    }
+}

@@ -45,8 +45,9 @@ impl Consumer for Api {
 
 /// A session that is to be attached; its namespace is the context's.
 fn attach_in(attach: v1::Attach) -> Attach {
-    let v1::Attach { queue, subscription, session, credit, session_timeout_ms, name, credit_bytes, .. } =
-        attach;
+    let v1::Attach {
+        queue, subscription, session, credit, session_timeout_ms, name, credit_bytes, role, ..
+    } = attach;
     Attach {
         queue,
         subscription,
@@ -55,6 +56,7 @@ fn attach_in(attach: v1::Attach) -> Attach {
         session_timeout_ms,
         name,
         credit_bytes,
+        role,
         ..Attach::default()
     }
 }
@@ -94,6 +96,7 @@ fn event_out(event: Event) -> Res {
 }
 
 fn delivery_out(delivery: Delivery) -> v1::Delivery {
-    let Delivery { position, token, attempt, published_at_ms, lease_left_ms, message } = delivery;
-    v1::Delivery { position, token, attempt, published_at_ms, lease_left_ms, message }
+    let Delivery { position, token, attempt, redelivered, published_at_ms, lease_left_ms, message } =
+        delivery;
+    v1::Delivery { position, token, attempt, redelivered, published_at_ms, lease_left_ms, message }
 }

@@ -14,6 +14,7 @@ mod schedules;
 mod settings;
 pub mod status;
 mod subscriptions;
+mod topology;
 mod transactions;
 mod users;
 
@@ -29,6 +30,7 @@ use quorate_proto::v1::queues_server::QueuesServer;
 use quorate_proto::v1::schedules_server::SchedulesServer;
 use quorate_proto::v1::state_server::StateServer;
 use quorate_proto::v1::subscriptions_server::SubscriptionsServer;
+use quorate_proto::v1::topology_server::TopologyServer;
 use quorate_proto::v1::transactions_server::TransactionsServer;
 use quorate_proto::v1::users_server::UsersServer;
 use quorate_terms::limits::{FRAME_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -171,6 +173,7 @@ impl Api {
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )
+            .add_service(TopologyServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX))
             .add_service(ClusterServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX));
         Ok(router)
     }

@@ -36,12 +36,8 @@ impl Queues for Api {
     ) -> Result<Response<v1::CreateQueueResponse>, Status> {
         let who = credentials(&request);
         let request = request.into_inner();
-        let context = self.admit(&who, request.namespace).await?;
-        let (settings, filter, forward) = settings::settings_in(request.default_subscription)?;
-        let (queue, routes) = settings::queue_in(request.settings)?;
-        let name = request.name;
-        let command =
-            CreateQueue { name, settings, queue, filter, routes, forward, ..CreateQueue::default() };
+        let context = self.admit(&who, request.namespace.clone()).await?;
+        let command = create_in(request)?;
         let (queue, created) = self.0.create_queue(&context, command).await.map_err(Failure::from)?;
         Ok(Response::new(v1::CreateQueueResponse { queue: Some(queue_out(queue)), created }))
     }
@@ -171,7 +167,13 @@ fn part_out(page: Page) -> v1::ReadResponse {
     v1::ReadResponse { messages, from: page.from, next: page.next, missing }
 }
 
-fn queue_out(queue: QueueInfo) -> v1::Queue {
+pub(super) fn create_in(request: v1::CreateQueueRequest) -> Result<CreateQueue, Failure> {
+    let (settings, filter, forward) = settings::settings_in(request.default_subscription)?;
+    let (queue, routes) = settings::queue_in(request.settings)?;
+    Ok(CreateQueue { name: request.name, settings, queue, filter, routes, forward, ..CreateQueue::default() })
+}
+
+pub(super) fn queue_out(queue: QueueInfo) -> v1::Queue {
     v1::Queue {
         name: queue.name,
         default_subscription: queue

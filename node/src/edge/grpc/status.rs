@@ -149,6 +149,7 @@ fn code(reason: Reason) -> Code {
         Reason::UnknownNamespace
         | Reason::UnknownQueue
         | Reason::UnknownSubscription
+        | Reason::UnknownExchange
         | Reason::UnknownMessage
         | Reason::UnknownKey
         | Reason::UnknownProducer
@@ -164,6 +165,7 @@ fn code(reason: Reason) -> Code {
         | Reason::ConsumerFenced => Code::Aborted,
         Reason::LastSubscription
         | Reason::NamespaceInUse
+        | Reason::InUse
         | Reason::LastAdmin
         | Reason::NotDelayed
         | Reason::Unroutable
@@ -212,6 +214,8 @@ mod tests {
             Refusal::QuotaReached { what: "queues", limit: 3 },
             Refusal::UnknownQueue(name()),
             Refusal::UnknownSubscription(name()),
+            Refusal::UnknownExchange(name()),
+            Refusal::InUse { name: name(), what: "consumers" },
             Refusal::QueueExists(name()),
             Refusal::SubscriptionExists(name()),
             Refusal::RevisionChanged { given: 1, current: 2 },

@@ -102,6 +102,7 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
         take_parked: take_parked.into_iter().map(take_parked_in).collect(),
         publish: publish.into_iter().map(|publish| (publish.queue, publish.messages)).collect(),
         put: put.into_iter().map(put_in).collect(),
+        tolerance: request.tolerance,
         bytes,
     })
 }
@@ -139,11 +140,17 @@ fn put_in(put: v1::Put) -> Put {
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let Transacted { published, versions, duplicate } = done;
+    let Transacted { published, versions, duplicate, unroutable, rejected } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),
         nth: placed.nth,
     };
-    v1::TransactResponse { published: published.into_iter().map(placed).collect(), versions, duplicate }
+    v1::TransactResponse {
+        published: published.into_iter().map(placed).collect(),
+        versions,
+        duplicate,
+        unroutable,
+        rejected,
+    }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, Condition, Forward, Op, Permission, PublishTo, Require, Subject, Transact,
+    Access, Condition, DeclareQueue, Forward, Op, Permission, PublishTo, Require, Subject, Transact,
 };
 use quorate_machine::message::Message;
 
@@ -90,6 +90,7 @@ impl Principal {
         }
         match op.access() {
             Access::Queue(permission, queue) => self.to(namespace, permission, Subject::Queue(queue)),
+            Access::AnyOn(queue) => self.permit(namespace, Need::Any(queue)),
             Access::Namespace(permission) => self.to(namespace, permission, Subject::Some),
             Access::Messages(one) => self.permit_publish(namespace, &one.queue, &one.lengths, &one.messages),
             Access::Transaction(one) => self.permit_transaction(namespace, one),
@@ -104,16 +105,30 @@ impl Principal {
                 .try_for_each(|route| self.to(namespace, Permission::Consume, Subject::Subjects(route)))
         };
         // A forward rule reads its queue and publishes to another on the user's behalf.
-        let forward = |source: &str, rules: &Forward| {
-            let may = |permission, queue| self.to(namespace, permission, Subject::Queue(queue));
-            rules.queues().try_for_each(|target| {
-                may(Permission::Publish, target)?;
-                self.to(namespace, Permission::Consume, Subject::Queue(source))
-                    .or_else(|_| self.to(namespace, Permission::Peek, Subject::Queue(source)))
-            })
+        let pass = |source: &str, target: Option<&str>| {
+            self.to(namespace, Permission::Publish, target.map_or(Subject::Some, Subject::Queue))?;
+            self.to(namespace, Permission::Consume, Subject::Queue(source))
+                .or_else(|_| self.to(namespace, Permission::Peek, Subject::Queue(source)))
         };
+        let forward =
+            |source: &str, rules: &Forward| rules.queues().try_for_each(|to| pass(source, Some(to)));
         match op {
             Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.name, &one.forward)),
+            Op::DeclareQueue(DeclareQueue { create, options }) => {
+                routes(&create.routes).and_then(|()| forward(&create.name, &create.forward))?;
+                options.dead_letter.iter().try_for_each(|to| {
+                    pass(
+                        &create.name,
+                        if to.exchange.is_empty() { to.routing_key.as_deref() } else { Some(&to.exchange) },
+                    )
+                })
+            }
+            Op::DeclareExchange(one) if !one.exchange.alternate.is_empty() => {
+                pass(&one.name, Some(&one.exchange.alternate))
+            }
+            Op::Bind(one) if !one.remove => {
+                self.to(namespace, Permission::Consume, Subject::Queue(&one.binding.source))
+            }
             Op::UpdateQueue(one) => routes(&one.routes),
             Op::CreateSub(one) => forward(&one.queue, &one.forward),
             Op::UpdateSub(one) => forward(&one.queue, &one.forward),
@@ -129,19 +144,22 @@ impl Principal {
         lengths: &[u32],
         messages: &Bytes,
     ) -> Result<(), Denied> {
-        if !queue.is_empty() {
+        if !["", quorate_terms::routing::EXCHANGES].contains(&queue) {
             return self.to(namespace, Permission::Publish, Subject::Queue(queue));
         }
-        let (mut from, mut last) = (0, None);
+        let mut from = 0;
         for length in lengths {
             let end = from + *length as usize;
             // What cannot be read has no subject, and is refused for that.
             let encoded = messages.get(from..end).map(|_| messages.slice(from..end)).unwrap_or_default();
-            let subject =
-                prost::Message::decode(encoded).map(|message: Message| message.subject).unwrap_or_default();
-            if last.as_ref() != Some(&subject) {
-                self.to(namespace, Permission::Publish, Subject::Subject(&subject))?;
-                last = Some(subject);
+            let message: Message = prost::Message::decode(encoded).unwrap_or_default();
+            let may = |name: &str| self.to(namespace, Permission::Publish, Subject::Queue(name));
+            match &*message.exchange() {
+                _ if queue.is_empty() => {
+                    self.to(namespace, Permission::Publish, Subject::Subject(&message.subject))?
+                }
+                "" => message.routing_keys().iter().try_for_each(|queue| may(queue))?,
+                exchange => may(exchange)?,
             }
             from = end;
         }

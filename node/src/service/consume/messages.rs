@@ -36,6 +36,8 @@ pub struct Delivery {
     pub token: u64,
     /// Counted from 1.
     pub attempt: u32,
+    /// It was leased before.
+    pub redelivered: bool,
     /// When it was published, by replicated time in milliseconds.
     pub published_at_ms: u64,
     /// How long the lease lasts, in milliseconds.

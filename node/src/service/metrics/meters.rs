@@ -22,6 +22,7 @@ pub struct Meters {
     refused_calls: Mutex<BTreeMap<String, u64>>,
     failed_logins: AtomicU64,
     forwarded: AtomicU64,
+    unroutable: AtomicU64,
     scheduled: AtomicU64,
     schedules_late: AtomicU64,
     backup_ms: AtomicU64,
@@ -39,6 +40,7 @@ impl Default for Meters {
             refused_calls: Mutex::default(),
             failed_logins: AtomicU64::default(),
             forwarded: AtomicU64::default(),
+            unroutable: AtomicU64::default(),
             scheduled: AtomicU64::default(),
             schedules_late: AtomicU64::default(),
             backup_ms: AtomicU64::default(),
@@ -77,6 +79,15 @@ impl Meters {
     /// Somebody showed credentials that do not hold.
     pub fn failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Exchanges found no queue for so many messages.
+    pub fn add_unroutable(&self, messages: u64) {
+        self.unroutable.fetch_add(messages, Ordering::Relaxed);
+    }
+
+    pub(super) fn unroutable(&self) -> u64 {
+        self.unroutable.load(Ordering::Relaxed)
     }
 
     /// A call was forwarded to the leader.

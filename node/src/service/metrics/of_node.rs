@@ -24,6 +24,7 @@ impl Service {
         samples.push(&m::PUBLISH, &[], Value::Histogram(took));
         samples.push(&m::DELIVERY, &[], Value::Histogram(waited));
         samples.add(&m::PUBLISHED, &[], meters.messages());
+        samples.add(&m::UNROUTABLE, &[], meters.unroutable());
         samples.add(&m::FAILED_LOGINS, &[], meters.failed_logins());
         samples.add(&m::FORWARDED_CALLS, &[], meters.forwarded_calls());
         let (scheduled, late) = meters.schedules();

@@ -83,7 +83,7 @@ impl Service {
     ) -> Result<Schedule, CommandError> {
         let Schedule { name, cron, time_zone, queue, message, skip_missed, .. } = schedule;
         check_name("name", &name)?;
-        check_name("queue", &queue)?;
+        quorate_machine::check_queue_name("queue", &queue)?;
         check_message(&message)?;
         let timetable = Timetable::parse(&cron, &time_zone)?;
         let key = format!("{SCHEDULE_PREFIX}{name}");

@@ -16,7 +16,16 @@ fn attached(consumer: u64, generation: u64) -> Effect {
 }
 
 fn lease() -> Lease {
-    Lease { namespace: 1, queue: 1, first_position: 1, count: 1, first_token: 1, attempt: 1, deadline_ms: 1 }
+    Lease {
+        redelivered: false,
+        namespace: 1,
+        queue: 1,
+        first_position: 1,
+        count: 1,
+        first_token: 1,
+        attempt: 1,
+        deadline_ms: 1,
+    }
 }
 
 fn known(absent: Vec<Absent>) -> Vec<(u64, u64)> {

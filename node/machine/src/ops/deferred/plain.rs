@@ -30,7 +30,9 @@ fn is_plain(command: &Transact) -> bool {
         && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX
         && require.iter().all(is_version)
         && settle.iter().map(|lease| u64::from(lease.range.count)).sum::<u64>() <= ACKS_MAX
-        && publish.iter().all(|publish| !publish.queue.is_empty())
+        && publish
+            .iter()
+            .all(|publish| !["", quorate_terms::routing::EXCHANGES].contains(&publish.queue.as_str()))
 }
 
 pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Result<Option<Reply>, Stop> {
@@ -64,7 +66,7 @@ pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Resu
         let positions = appends::push(tx, queue, messages)?;
         published.push(Placed { queue: publish.queue.clone(), positions, nth });
     }
-    committed(tx, command, acked_seq, Transacted { published, versions, duplicate: false }).map(Some)
+    committed(tx, command, acked_seq, Transacted { published, versions, ..Transacted::default() }).map(Some)
 }
 
 /// The leases that a transaction acknowledges, and the versions of the keys that it has written.

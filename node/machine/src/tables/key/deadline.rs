@@ -18,6 +18,7 @@ pub(crate) enum Due {
     Job = 6,
     Retain = 7,
     Kv = 8,
+    Unused = 9,
 }
 
 impl Due {
@@ -32,6 +33,7 @@ impl Due {
             Due::Job => Kind::Job,
             Due::Retain => Kind::Retain,
             Due::Kv => Kind::Kv,
+            Due::Unused => Kind::Unused,
         }
     }
 }
@@ -69,6 +71,7 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         6 => Some(Due::Job),
         7 => Some(Due::Retain),
         8 => Some(Due::Kv),
+        9 => Some(Due::Unused),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

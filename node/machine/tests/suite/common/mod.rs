@@ -292,6 +292,7 @@ pub fn attach(queue: &str, name: u8, credit: u32) -> Op {
         credit,
         session_timeout_ms: 0,
         name: String::new(),
+        role: 0,
         credit_bytes: 0,
     })
 }

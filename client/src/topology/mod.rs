@@ -1,0 +1,198 @@
+//! Manages exchanges, bindings and queues with options.
+
+mod types;
+
+use bytes::Bytes;
+use quorate_proto::v1;
+
+use crate::answers::QueueInfo;
+use crate::calls::Caller;
+use crate::error::Error;
+use crate::queues::create_request;
+use crate::settings::NewQueue;
+
+pub use types::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions};
+
+/// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and a
+/// change with [`Error::Unknown`].
+///
+/// ```no_run
+/// # use quorate_client::{Binding, Client, Error, Exchange, ExchangeKind, Message};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let topology = client.topology();
+/// topology.declare_exchange(Exchange::new("events", ExchangeKind::Topic)).await?;
+/// topology.bind(Binding::new("events", "audit", "orders.#")).await?;
+/// let message = Message::new("{}".into()).subject("orders.eu.created");
+/// client.transaction().publish_via("events", message, "application/json").commit().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Topology {
+    calls: Caller,
+}
+
+impl Topology {
+    pub(crate) fn new(calls: Caller) -> Self {
+        Self { calls }
+    }
+
+    /// Creates a queue. An existing queue is renewed, whatever its settings and options.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `INVALID` or `QUOTA_REACHED`.
+    pub async fn declare_queue(
+        &self,
+        name: &str,
+        new: impl Into<NewQueue>,
+        options: QueueOptions,
+    ) -> Result<(), Error> {
+        let queue = Some(create_request(&self.calls, name, &new.into())?);
+        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?) };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Returns a queue with its options.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
+    pub async fn queue(&self, name: &str) -> Result<DeclaredQueue, Error> {
+        let request = v1::GetDeclaredQueueRequest { namespace: self.calls.namespace(), name: name.into() };
+        let v1::DeclaredQueue { queue, options, consumers, applied_index } = self.calls.read(request).await?;
+        let options = QueueOptions::from_wire(options.unwrap_or_default());
+        Ok(DeclaredQueue { info: QueueInfo::expected(queue, applied_index)?, options, consumers })
+    }
+
+    /// Restarts the time after which an unused queue expires.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
+    pub async fn renew_queue(&self, name: &str) -> Result<(), Error> {
+        let request = v1::RenewQueueRequest { namespace: self.calls.namespace(), name: name.into() };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Deletes a queue, optionally only if it has no consumers, or no messages but parked ones.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `IN_USE`.
+    pub async fn remove_queue(&self, name: &str, if_unused: bool, if_empty: bool) -> Result<(), Error> {
+        let request = v1::RemoveQueueRequest {
+            namespace: self.calls.namespace(),
+            name: name.into(),
+            if_unused,
+            if_empty,
+        };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Creates an exchange. An existing exchange stays as it is.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `INVALID` or `LIMIT_REACHED`.
+    pub async fn declare_exchange(&self, exchange: Exchange) -> Result<(), Error> {
+        let request = v1::DeclareExchangeRequest {
+            namespace: self.calls.namespace(),
+            exchange: Some(exchange.into_wire()),
+        };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Returns an exchange.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.
+    pub async fn exchange(&self, name: &str) -> Result<Exchange, Error> {
+        let request = v1::ListExchangesRequest {
+            namespace: self.calls.namespace(),
+            after: String::new(),
+            name: Some(name.into()),
+        };
+        let found = self.calls.read(request).await?.exchanges.pop();
+        found.map(Exchange::from_wire).ok_or_else(|| Error::Protocol("the response has no exchange".into()))
+    }
+
+    /// Lists the exchanges by name.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`.
+    pub async fn exchanges(&self) -> Result<Vec<Exchange>, Error> {
+        let (deadline, mut all) = (self.calls.deadline(), Vec::<Exchange>::new());
+        loop {
+            let after = all.last().map(|last| last.name.clone()).unwrap_or_default();
+            let request = v1::ListExchangesRequest { namespace: self.calls.namespace(), after, name: None };
+            let page = self.calls.read_by(deadline, request).await?;
+            all.extend(page.exchanges.into_iter().map(Exchange::from_wire));
+            if !page.more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Deletes an exchange with the bindings from and to it; with `if_unused`, only if none leads from it.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `IN_USE`.
+    pub async fn remove_exchange(&self, name: &str, if_unused: bool) -> Result<(), Error> {
+        let request =
+            v1::RemoveExchangeRequest { namespace: self.calls.namespace(), name: name.into(), if_unused };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Adds a binding, unless it exists.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`, `UNKNOWN_QUEUE` or `LIMIT_REACHED`.
+    pub async fn bind(&self, binding: Binding) -> Result<(), Error> {
+        self.set(binding, false).await
+    }
+
+    /// Removes a binding, if it exists.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `INVALID`.
+    pub async fn unbind(&self, binding: Binding) -> Result<(), Error> {
+        self.set(binding, true).await
+    }
+
+    /// Lists the bindings from an exchange.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.
+    pub async fn bindings_from(&self, exchange: &str) -> Result<Vec<Binding>, Error> {
+        self.bindings(exchange, false).await
+    }
+
+    /// Lists the bindings to a queue.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
+    pub async fn bindings_to(&self, queue: &str) -> Result<Vec<Binding>, Error> {
+        self.bindings(queue, true).await
+    }
+
+    async fn set(&self, binding: Binding, remove: bool) -> Result<(), Error> {
+        let request =
+            v1::BindRequest { namespace: self.calls.namespace(), binding: Some(binding.into_wire()), remove };
+        self.calls.change(request).await.map(drop)
+    }
+
+    async fn bindings(&self, name: &str, to_queue: bool) -> Result<Vec<Binding>, Error> {
+        let (deadline, mut all, mut cursor) = (self.calls.deadline(), Vec::new(), Bytes::new());
+        loop {
+            let request = v1::ListBindingsRequest {
+                namespace: self.calls.namespace(),
+                name: name.into(),
+                to_queue,
+                cursor,
+            };
+            let page = self.calls.read_by(deadline, request).await?;
+            all.extend(page.bindings.into_iter().map(Binding::from_wire));
+            cursor = page.cursor;
+            if cursor.is_empty() {
+                all.sort();
+                return Ok(all);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Queue options, the lifetime of queues, and consumer roles.
+
+use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+
+use crate::naive::{At, Consumer, Naive};
+use crate::namespaces::parts;
+
+/// How a queue was declared.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declared {
+    /// Its options.
+    pub options: QueueOptions,
+    /// The user who declared it.
+    pub owner: u64,
+    /// When it expires, unless it is used before.
+    pub expires_at_ms: Option<u64>,
+}
+
+impl Naive {
+    pub(crate) fn declare_queue(&mut self, DeclareQueue { create, options }: &DeclareQueue) -> Outcome {
+        if self.queue(&create.namespace, &create.name).is_err() {
+            self.create(create)?;
+            let declared = Declared { options: options.clone(), owner: self.owner, expires_at_ms: None };
+            let queue = self.queue(&create.namespace, &create.name)?;
+            queue.declared = declared;
+            queue.sub("")?.dead_letters = options.dead_letter.is_some();
+        }
+        self.renew(&create.namespace, &create.name)
+    }
+
+    pub(crate) fn renew(&mut self, namespace: &str, name: &str) -> Outcome {
+        let id = self.queue(namespace, name)?.id;
+        self.used(id, false);
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn remove_queue(&mut self, command: &RemoveQueue) -> Outcome {
+        let queue = self.queue(&command.namespace, &command.name)?;
+        let is_empty = queue
+            .subs
+            .values()
+            .flat_map(|sub| sub.open())
+            .all(|row| matches!(row.at, At::Done | At::Parked { .. } | At::Leased { .. }));
+        let (id, name) = (queue.id, command.name.clone());
+        if command.if_unused && self.active(id).count() > 0 {
+            return Err(Refusal::InUse { name, what: "consumers" });
+        }
+        if command.if_empty && !is_empty {
+            return Err(Refusal::InUse { name, what: "messages" });
+        }
+        self.delete_by_id(id);
+        Ok(Reply::Done)
+    }
+
+    /// The consumers of a queue that are not passive.
+    pub(crate) fn active(&self, queue: u64) -> impl Iterator<Item = (&u64, &Consumer)> {
+        self.consumers.iter().filter(move |(_, row)| row.queue == queue && row.role != Role::Passive)
+    }
+
+    pub(crate) fn check_role(
+        &self,
+        (queue, sub): (u64, u32),
+        own: Option<u64>,
+        attach: &Attach,
+    ) -> Result<(), Refusal> {
+        let other = self.active(queue).find(|(id, row)| row.sub == sub && Some(**id) != own);
+        let what = match (attach.role(), other.map(|(_, row)| row.role)) {
+            (Role::Shared | Role::Exclusive, Some(Role::Exclusive)) => "an exclusive consumer",
+            (Role::Exclusive, Some(_)) => "consumers",
+            _ => return Ok(()),
+        };
+        Err(Refusal::InUse { name: attach.queue.clone(), what })
+    }
+
+    pub(crate) fn used(&mut self, id: u64, had_consumer: bool) {
+        let is_unused = self.active(id).count() == 0;
+        let declared =
+            &mut self.queues.values_mut().find(|queue| queue.id == id).expect("it exists").declared;
+        let QueueOptions { auto_delete, expires_ms, .. } = declared.options;
+        declared.expires_at_ms = (is_unused && expires_ms > 0).then_some(self.now_ms + expires_ms);
+        if auto_delete && had_consumer && is_unused {
+            self.delete_by_id(id);
+        }
+    }
+
+    pub(crate) fn delete_by_id(&mut self, id: u64) {
+        let (namespace, name) =
+            parts(self.queues.iter().find(|(_, queue)| queue.id == id).expect("it exists").0);
+        self.delete(&DeleteQueue { namespace: namespace.into(), name: name.into() }).expect("it exists");
+    }
+}

@@ -1,0 +1,224 @@
+//! Commands for exchanges, bindings and queues with options. Since version 5.
+
+use super::CreateQueue;
+
+/// A name with a value.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Label {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The value.
+    #[prost(string, tag = "2")]
+    pub value: String,
+}
+
+/// The options of a queue, which are fixed when it is created.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct QueueOptions {
+    /// For people and gateways.
+    #[prost(message, repeated, tag = "1")]
+    pub labels: Vec<Label>,
+    /// The queue is deleted when its last consumer leaves.
+    #[prost(bool, tag = "2")]
+    pub auto_delete: bool,
+    /// The queue is deleted after this long without consumers or renewal, in milliseconds; 0: never.
+    #[prost(uint64, tag = "3")]
+    pub expires_ms: u64,
+    /// Exchanges lower higher priorities to this; 0: no limit.
+    #[prost(uint32, tag = "4")]
+    pub max_priority: u32,
+    /// Exchanges give a message without a key the value of this header; if empty, its routing key.
+    #[prost(string, optional, tag = "5")]
+    pub key_header: Option<String>,
+    /// Where the `default` subscription sends the messages that it gives up on.
+    #[prost(message, optional, tag = "6")]
+    pub dead_letter: Option<DeadLetter>,
+    /// Exchanges give a message without an id the value of this header.
+    #[prost(string, optional, tag = "7")]
+    pub id_header: Option<String>,
+}
+
+/// A dead-letter exchange.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeadLetter {
+    /// Its name; empty: the routing key names a queue.
+    #[prost(string, tag = "1")]
+    pub exchange: String,
+    /// Replaces the message's routing keys.
+    #[prost(string, optional, tag = "2")]
+    pub routing_key: Option<String>,
+}
+
+/// Creates a queue with options. An existing queue is renewed, whatever its settings.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct DeclareQueue {
+    /// The queue.
+    #[prost(message, required, tag = "1")]
+    pub create: CreateQueue,
+    /// Its options.
+    #[prost(message, required, tag = "2")]
+    pub options: QueueOptions,
+}
+
+/// Restarts the time after which an unused queue expires.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RenewQueue {
+    /// The namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The queue.
+    #[prost(string, tag = "2")]
+    pub name: String,
+}
+
+/// Deletes a queue under conditions.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RemoveQueue {
+    /// The namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The queue.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Refused if it has consumers.
+    #[prost(bool, tag = "3")]
+    pub if_unused: bool,
+    /// Refused if it has messages that are neither leased nor parked.
+    #[prost(bool, tag = "4")]
+    pub if_empty: bool,
+}
+
+/// Which bindings of an exchange a message matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum ExchangeKind {
+    /// Those whose key equals a routing key.
+    Direct = 0,
+    /// All.
+    Fanout = 1,
+    /// Those whose pattern matches a routing key: `*` is one word, and `#` any number of words.
+    Topic = 2,
+    /// Those whose headers it has.
+    Headers = 3,
+}
+
+/// The settings of an exchange.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Exchange {
+    /// An [`ExchangeKind`].
+    #[prost(enumeration = "ExchangeKind", tag = "1")]
+    pub kind: i32,
+    /// It is deleted with its last binding.
+    #[prost(bool, tag = "2")]
+    pub auto_delete: bool,
+    /// Clients cannot publish to it.
+    #[prost(bool, tag = "3")]
+    pub internal: bool,
+    /// The exchange for messages that match no binding; empty: none.
+    #[prost(string, tag = "4")]
+    pub alternate: String,
+    /// For people and gateways.
+    #[prost(message, repeated, tag = "5")]
+    pub labels: Vec<Label>,
+}
+
+/// Creates an exchange. An existing one stays as it is.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeclareExchange {
+    /// The namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The exchange.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Its settings.
+    #[prost(message, required, tag = "3")]
+    pub exchange: Exchange,
+}
+
+/// Deletes an exchange and its bindings. If they are many, it takes several commands.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RemoveExchange {
+    /// The namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The exchange.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Refused if it is the source of a binding.
+    #[prost(bool, tag = "3")]
+    pub if_unused: bool,
+}
+
+/// A route from an exchange to a queue or another exchange. All fields together identify it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Binding {
+    /// The exchange.
+    #[prost(string, tag = "1")]
+    pub source: String,
+    /// Where matching messages go.
+    #[prost(string, tag = "2")]
+    pub target: String,
+    /// The target is an exchange.
+    #[prost(bool, tag = "3")]
+    pub to_exchange: bool,
+    /// The key or pattern.
+    #[prost(string, tag = "4")]
+    pub key: String,
+    /// What a headers exchange compares.
+    #[prost(message, repeated, tag = "5")]
+    pub headers: Vec<HeaderRule>,
+    /// One matching header is enough.
+    #[prost(bool, tag = "6")]
+    pub match_any: bool,
+}
+
+/// A header that a binding asks for.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HeaderRule {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its value; none: any.
+    #[prost(string, optional, tag = "2")]
+    pub value: Option<String>,
+}
+
+/// Adds or removes a binding.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Bind {
+    /// The namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The binding.
+    #[prost(message, required, tag = "2")]
+    pub binding: Binding,
+    /// Removes it, if it exists.
+    #[prost(bool, tag = "3")]
+    pub remove: bool,
+}
+
+/// Which messages to exchanges a transaction skips and reports, instead of being refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Tolerance {
+    /// None.
+    None = 0,
+    /// Those that reach no queue.
+    Unroutable = 1,
+    /// Also those that a queue rejects. Other queues still get them.
+    Rejected = 2,
+}
+
+/// How a consumer session counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Role {
+    /// One of any number of consumers.
+    Shared = 0,
+    /// The subscription's only consumer.
+    Exclusive = 1,
+    /// It polls, or finishes its leases: it counts neither for the queue's lifetime nor for exclusivity.
+    Passive = 2,
+}

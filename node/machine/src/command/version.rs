@@ -1,0 +1,49 @@
+//! Which operations need format version 5.
+
+use quorate_terms::names::is_name;
+
+use super::{Condition, Forward, Op, Transact};
+use crate::limits::NAME_BYTES_MAX;
+use crate::reply::Refusal;
+
+impl Op {
+    /// Refuses what the versions before [`EXCHANGES`](crate::versions::EXCHANGES) refuse, or cannot read.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`], which says to finalize the upgrade.
+    pub fn check_before_exchanges(&self) -> Result<(), Refusal> {
+        let with_rules = |queue: &str, rules: &Forward| is_plain(queue) && rules.queues().all(is_plain);
+        let is_known = match self {
+            Op::DeclareQueue(_) | Op::RenewQueue(_) | Op::RemoveQueue(_) => false,
+            Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => false,
+            Op::CreateQueue(one) => with_rules(&one.name, &one.forward),
+            Op::CreateSub(one) => with_rules(&one.queue, &one.forward),
+            Op::UpdateSub(one) => with_rules(&one.queue, &one.forward),
+            Op::Attach(one) => one.role == 0 && is_plain(&one.queue),
+            Op::Publish(one) => is_plain(&one.queue),
+            Op::Transact(one) => one.tolerance == 0 && queues(one).all(|queue| is_plain(queue)),
+            other => !matches!(other.access(), super::Access::Queue(_, queue) if !is_plain(queue)),
+        };
+        let problem = "exchanges, queue options and queue names beyond 128 characters of a-z A-Z 0-9 . _ - need \
+                       format version 5: run `quorate cluster upgrade finalize`";
+        if is_known { Ok(()) } else { Err(Refusal::Invalid { field: "version", problem: problem.into() }) }
+    }
+}
+
+fn is_plain(queue: &str) -> bool {
+    queue.is_empty() || is_name(queue) && queue.len() <= NAME_BYTES_MAX
+}
+
+fn queues(transaction: &Transact) -> impl Iterator<Item = &String> {
+    let required = transaction.require.iter().filter_map(|one| match one.condition.as_ref()? {
+        Condition::Version(_) => None,
+        Condition::Tail(tail) => Some(&tail.queue),
+        Condition::LengthBelow(length) => Some(&length.queue),
+        Condition::Held(leases) => Some(&leases.queue),
+    });
+    required
+        .chain(transaction.settle.iter().map(|one| &one.queue))
+        .chain(transaction.cancel.iter().map(|one| &one.queue))
+        .chain(transaction.take_parked.iter().map(|one| &one.queue))
+        .chain(transaction.publish.iter().map(|one| &one.queue))
+}

@@ -1,0 +1,74 @@
+//! Which bindings a message matches. A binding is stored under a *lookup key*, so that routing reads only
+//! those that may match.
+
+use crate::command::{Binding, ExchangeKind, HeaderRule};
+use crate::message::Message;
+
+/// Leading words of a pattern that count for its lookup key.
+const PREFIX_WORDS: usize = 4;
+
+/// The lookup key of a binding: its key, or the words before a pattern's first wildcard.
+pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
+    match kind {
+        ExchangeKind::Direct => key,
+        ExchangeKind::Fanout | ExchangeKind::Headers => "",
+        ExchangeKind::Topic => match key.split('.').position(|word| word == "*" || word == "#") {
+            Some(words) => prefix(key, words.min(PREFIX_WORDS)),
+            None => key,
+        },
+    }
+}
+
+/// The lookup keys of all bindings that a routing key may match.
+pub(super) fn candidates(kind: ExchangeKind, key: &str) -> Vec<&str> {
+    if kind != ExchangeKind::Topic {
+        return vec![lookup_key(kind, key)];
+    }
+    let mut all: Vec<&str> = (0..=PREFIX_WORDS).map(|words| prefix(key, words)).chain([key]).collect();
+    all.dedup();
+    all
+}
+
+fn prefix(key: &str, words: usize) -> &str {
+    let Some(last) = words.checked_sub(1) else { return "" };
+    key.match_indices('.').nth(last).map_or(key, |(end, _)| &key[..end])
+}
+
+pub(super) fn matches(kind: ExchangeKind, binding: &Binding, key: &str, message: &Message) -> bool {
+    let has = |rule: &HeaderRule| {
+        message.values(&rule.name).any(|value| rule.value.as_ref().is_none_or(|wanted| wanted == value))
+    };
+    match kind {
+        ExchangeKind::Direct => binding.key == key,
+        ExchangeKind::Fanout => true,
+        ExchangeKind::Topic => matches_topic(&binding.key, key),
+        ExchangeKind::Headers if binding.match_any => binding.headers.iter().any(has),
+        ExchangeKind::Headers => binding.headers.iter().all(has),
+    }
+}
+
+/// An empty key has no words.
+fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
+    text.split('.').skip(text.is_empty().into())
+}
+
+/// Backtracks only to the last `#`, so that no pattern takes exponential time.
+fn matches_topic(pattern: &str, key: &str) -> bool {
+    let (mut pattern, mut key, mut retry) = (words(pattern), words(key), None);
+    loop {
+        let wanted = pattern.next();
+        if wanted == Some("#") {
+            retry = Some((pattern.clone(), key.clone()));
+            continue;
+        }
+        match (wanted, key.next(), &mut retry) {
+            (_, None, _) => return wanted.is_none(),
+            (Some(wanted), Some(word), _) if wanted == "*" || wanted == word => {}
+            (.., None) => return false,
+            (.., Some((after, rest))) => {
+                rest.next();
+                (pattern, key) = (after.clone(), rest.clone());
+            }
+        }
+    }
+}

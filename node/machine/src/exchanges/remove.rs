@@ -1,0 +1,65 @@
+//! Removes bindings, and the auto-delete exchanges that lose their last one.
+
+use bytes::Bytes;
+
+use super::{find, rows_under};
+use crate::names::Name;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, OwnedBinding};
+use crate::tables::{Key, key};
+use crate::tx::Tx;
+
+/// Removes the bindings to a queue or an exchange that is deleted.
+pub(crate) fn bindings_to<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    to_exchange: bool,
+    name: &str,
+) -> Result<(), StoreError> {
+    let all = rows_under(&tx.rows, &key::bindings_to(namespace, to_exchange, name))?;
+    bindings(tx, namespace, all.into_iter().map(|(_, row)| row).collect())
+}
+
+/// Removes bindings by the keys of their rows.
+pub(crate) fn bindings<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    mut rows: Vec<Bytes>,
+) -> Result<(), StoreError> {
+    while let Some(row) = rows.pop() {
+        let Some(source) = binding(tx, namespace, &Key::read(&row)?)? else { continue };
+        let others = key::bindings_from(namespace, &source);
+        if find(&tx.rows, namespace, &source)?.is_some_and(|row| row.exchange.auto_delete)
+            && tx.rows.first(&others, &others.end())?.is_none()
+        {
+            exchange(tx, namespace, &source)?;
+            rows.extend(
+                rows_under(&tx.rows, &key::bindings_to(namespace, true, &source))?
+                    .into_iter()
+                    .map(|(_, row)| row),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Removes one binding and nothing else. Returns its source.
+pub(crate) fn binding<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    row: &Key,
+) -> Result<Option<String>, StoreError> {
+    let Some(OwnedBinding { binding, cascades, .. }) = row::get(&tx.rows, row)? else { return Ok(None) };
+    tx.rows.delete(row)?;
+    tx.rows.remove(&key::bound(namespace, &binding), row)?;
+    let counts = tx.namespace(namespace)?;
+    counts.cascading = counts.cascading.saturating_sub(cascades.into());
+    Ok(Some(binding.source))
+}
+
+/// Removes an exchange, but not its bindings.
+pub(crate) fn exchange<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: &str) -> Result<(), StoreError> {
+    let counts = tx.namespace(namespace)?;
+    counts.exchanges = counts.exchanges.saturating_sub(1);
+    tx.rows.delete(&key::exchange(namespace, Name::stored(name)?))
+}

@@ -1,0 +1,92 @@
+//! Creates and deletes exchanges and bindings.
+
+use bytes::Bytes;
+
+use crate::command::{Bind, DeclareExchange, RemoveExchange};
+use crate::error::{Done, Stop};
+use crate::exchanges::{self, matching, remove, rows_under};
+use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
+use crate::names::Name;
+use crate::reply::{Refusal, Reply};
+use crate::store::{Read, Store};
+use crate::tables::row::{OwnedBinding, OwnedExchange};
+use crate::tables::{Key, key};
+use crate::tx::Tx;
+use crate::{lookup, owner};
+
+pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareExchange) -> Done {
+    let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
+    if exchanges::find(&tx.rows, namespace, &command.name)?.is_none() {
+        below("exchanges in a namespace", tx.namespace(namespace)?.exchanges, EXCHANGES_MAX)?;
+        let row = OwnedExchange {
+            exchange: command.exchange.clone(),
+            owner: owner::current(tx, &command.namespace),
+        };
+        tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?;
+        tx.namespace(namespace)?.exchanges += 1;
+    }
+    Ok(Reply::Done)
+}
+
+pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExchange) -> Done {
+    let (namespace, name) = (lookup::namespace(&tx.rows, &command.namespace)?, &command.name);
+    exchanges::get(&tx.rows, namespace, name)?;
+    if exchanges::BUILT_IN.iter().any(|(built_in, _)| built_in == name) {
+        let problem = "a built-in exchange cannot be deleted".into();
+        return Err(Refusal::Invalid { field: "name", problem }.into());
+    }
+    let own = rows_under(&tx.rows, &key::bindings_from(namespace, name))?;
+    if command.if_unused && !own.is_empty() {
+        return Err(Refusal::InUse { name: name.clone(), what: "bindings" }.into());
+    }
+    for (row, _) in &own {
+        remove::binding(tx, namespace, &Key::read(row)?)?;
+    }
+    let is_gone = (own.len() as u64) < BINDINGS_MAX;
+    if is_gone {
+        remove::exchange(tx, namespace, name)?;
+        remove::bindings_to(tx, namespace, true, name)?;
+    }
+    Ok(Reply::ExchangeRemoved { is_gone })
+}
+
+pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
+    let (namespace, binding) = (lookup::namespace(&tx.rows, &command.namespace)?, &command.binding);
+    let index = key::bound(namespace, binding);
+    let known = tx.rows.get(&index)?;
+    if command.remove {
+        remove::bindings(tx, namespace, known.into_iter().collect())?;
+        return Ok(Reply::Done);
+    }
+    let kind = exchanges::get(&tx.rows, namespace, &binding.source)?.exchange.kind();
+    let cascades = match binding.to_exchange {
+        true => exchanges::get(&tx.rows, namespace, &binding.target)?.exchange.auto_delete,
+        false => lookup::queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?,
+    };
+    let lookup = matching::lookup_key(kind, &binding.key);
+    let row = key::binding(namespace, binding, lookup);
+    if known.is_none() {
+        for (what, all) in [
+            ("bindings to one target", key::bindings_to(namespace, binding.to_exchange, &binding.target)),
+            (
+                "bindings of an exchange with the same key or prefix",
+                key::bindings_under(namespace, &binding.source, lookup),
+            ),
+        ] {
+            below(what, rows_under(&tx.rows, &all)?.len() as u64, BINDINGS_MAX)?;
+        }
+        if cascades {
+            below("bindings to auto-delete exchanges", tx.namespace(namespace)?.cascading, BINDINGS_MAX)?;
+            tx.namespace(namespace)?.cascading += 1;
+        }
+        tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
+    }
+    // Binding again takes the binding over, so that an application can change its user.
+    let owner = owner::current(tx, &command.namespace);
+    tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades })?;
+    Ok(Reply::Done)
+}
+
+fn below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {
+    if count < limit { Ok(()) } else { Err(Refusal::LimitReached { what, limit }.into()) }
+}

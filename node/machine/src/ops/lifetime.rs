@@ -1,0 +1,88 @@
+//! Declares queues with options, and deletes those whose lifetime is over.
+
+use bytes::Bytes;
+
+use super::create_queue::create_queue;
+use super::delete_queue::delete;
+use crate::command::{DeclareQueue, QueueOptions, RenewQueue};
+use crate::error::{Done, Stop};
+use crate::exchanges::options;
+use crate::names::Name;
+use crate::reply::{Refusal, Reply};
+use crate::store::{Store, StoreError};
+use crate::tables::row::Options;
+use crate::tables::{QueueId, SubId, key};
+use crate::tx::Tx;
+use crate::work::{Kind, Step};
+use crate::{lookup, owner};
+
+pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue) -> Done {
+    let DeclareQueue { create, options } = command;
+    let id = match lookup::queue(&tx.rows, &create.namespace, &create.name) {
+        Err(Stop::Refused(Refusal::UnknownQueue(_))) => {
+            create_queue(tx, create)?;
+            let id = lookup::queue(&tx.rows, &create.namespace, &create.name)?;
+            if *options != QueueOptions::default() {
+                let (name, owner) = (create.name.clone(), owner::current(tx, &create.namespace));
+                tx.put_message(
+                    &key::options(id),
+                    &Options { options: options.clone(), name, owner, expires_at_ms: 0 },
+                )?;
+                tx.queue(id)?.has_options = true;
+                let default = lookup::sub(&tx.rows, id, "")?;
+                tx.sub(default)?.dead_letters = options.dead_letter.is_some();
+            }
+            id
+        }
+        found => found?,
+    };
+    used(tx, id, false)?;
+    Ok(Reply::Done)
+}
+
+pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {
+    used(tx, lookup::queue(&tx.rows, &command.namespace, &command.name)?, false)?;
+    Ok(Reply::Done)
+}
+
+/// Call after a queue was renewed or its consumers changed. `had_consumer`: the session that changed was not
+/// passive before.
+pub(super) fn used<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, had_consumer: bool) -> Result<(), StoreError> {
+    // Older entries must not read more rows than they did.
+    if tx.version < crate::versions::EXCHANGES {
+        return Ok(());
+    }
+    let Some(mut row) = options::of(tx, id)? else { return Ok(()) };
+    let mut is_consumed = false;
+    for sub in tx.queue(id)?.subs.clone() {
+        is_consumed |= tx.sub(SubId { queue: id, sub })?.active() > 0;
+    }
+    if row.options.auto_delete && had_consumer && !is_consumed {
+        return delete(tx, id, Name::stored(&row.name)?);
+    }
+    if row.options.expires_ms == 0 {
+        return Ok(());
+    }
+    tx.rows.delete(&key::deadline_unused(row.expires_at_ms, id))?;
+    row.expires_at_ms = 0;
+    if !is_consumed {
+        row.expires_at_ms = tx.now_ms.saturating_add(row.options.expires_ms);
+        tx.rows.insert(&key::deadline_unused(row.expires_at_ms, id), Bytes::new())?;
+    }
+    tx.put_message(&key::options(id), &row)
+}
+
+/// Deletes the queue of a deadline.
+pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
+    let id = key::Fields::of(deadline).queue()?;
+    let Some(row) = options::of(tx, id)? else { return Ok(()) };
+    tx.steps.push(Step {
+        time_ms: row.expires_at_ms,
+        kind: Kind::Unused,
+        queue: id.queue,
+        sub: 0,
+        first: 0,
+        end: 1,
+    });
+    delete(tx, id, Name::stored(&row.name)?)
+}

@@ -1,0 +1,98 @@
+//! Reads exchanges, bindings and queue options.
+
+use std::collections::BTreeMap;
+
+use super::{QueueInfo, ReadError, rows};
+use crate::command::{Binding, Exchange, QueueOptions};
+use crate::exchanges::{BUILT_IN, get, rows_between};
+use crate::limits::{BINDINGS_MAX, KEY_BYTES_MAX, PAGE_MAX, QUEUE_NAME_BYTES_MAX};
+use crate::lookup;
+use crate::reply::Refusal;
+use crate::store::Read;
+use crate::tables::row::{self, Options, OwnedBinding, OwnedExchange};
+use crate::tables::{Key, key};
+
+/// A queue with its options.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Declared {
+    /// The queue.
+    pub info: QueueInfo,
+    /// Its options.
+    pub options: QueueOptions,
+    /// The consumers of its `default` subscription that are not passive.
+    pub consumers: u32,
+}
+
+/// Which bindings to list.
+#[derive(Clone, Copy, Debug)]
+pub enum Bindings<'a> {
+    /// Those of an exchange.
+    From(&'a str),
+    /// Those to a queue.
+    ToQueue(&'a str),
+}
+
+/// A queue with its options.
+pub fn declared(store: &impl Read, namespace: &str, name: &str) -> Result<Declared, ReadError> {
+    let (id, info) = (lookup::queue(store, namespace, name)?, super::queue(store, namespace, name)?);
+    let Options { options, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
+    let consumers = match info.settings {
+        Some(_) => rows::sub_row(store, lookup::sub(store, id, "")?)?.active(),
+        None => 0,
+    };
+    Ok(Declared { info, options, consumers })
+}
+
+/// The settings of an exchange.
+pub fn exchange(store: &impl Read, namespace: &str, name: &str) -> Result<Exchange, ReadError> {
+    Ok(get(store, lookup::namespace(store, namespace)?, name)?.exchange)
+}
+
+/// A page of exchanges by name, and whether more follow.
+pub fn exchanges(
+    store: &impl Read,
+    namespace: &str,
+    after: &str,
+) -> Result<(Vec<(String, Exchange)>, bool), ReadError> {
+    const _: () = assert!((PAGE_MAX as u64) < BINDINGS_MAX);
+    let id = lookup::namespace(store, namespace)?;
+    let (all, mut found) = (key::exchanges(id), BTreeMap::new());
+    for (name, _) in BUILT_IN.into_iter().filter(|(name, _)| *name > after) {
+        found.insert(name.to_owned(), get(store, id, name)?.exchange);
+    }
+    for (key, value) in rows_between(store, rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?, &all.end())? {
+        let OwnedExchange { exchange, .. } = row::decode(&key, value)?;
+        found.insert(String::from_utf8_lossy(&key[all.len()..]).into(), exchange);
+    }
+    let more = found.len() > PAGE_MAX as usize;
+    Ok((found.into_iter().take(PAGE_MAX as usize).collect(), more))
+}
+
+/// A page of bindings in no particular order, and the cursor of the next page; empty: there is none.
+pub fn bindings(
+    store: &impl Read,
+    namespace: &str,
+    which: Bindings<'_>,
+    cursor: &[u8],
+) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
+    let id = lookup::namespace(store, namespace)?;
+    let all = match which {
+        Bindings::From(name) => get(store, id, name).map(|_| key::bindings_from(id, name))?,
+        Bindings::ToQueue(name) => {
+            lookup::queue(store, namespace, name).map(|_| key::bindings_to(id, false, name))?
+        }
+    };
+    Refusal::unless_at_most("cursor", cursor.len(), KEY_BYTES_MAX / 2, "bytes")?;
+    let page = rows_between(store, Key::read(&[&all, cursor].concat())?.next(), &all.end())?;
+    let next =
+        page.get(BINDINGS_MAX as usize - 1).map_or_else(Vec::new, |(key, _)| key[all.len()..].to_vec());
+    let mut found = Vec::new();
+    for (key, value) in page {
+        let row: Option<OwnedBinding> = match which {
+            Bindings::From(_) => Some(row::decode(&key, value)?),
+            Bindings::ToQueue(_) => row::get(store, &Key::read(&value)?)?,
+        };
+        found.extend(row.map(|row| row.binding));
+    }
+    Ok((found, next))
+}

@@ -1,0 +1,42 @@
+//! Row types for exchanges, bindings and queue options.
+
+use super::user::Owner;
+use crate::command::{Binding, Exchange, QueueOptions};
+
+/// See [`super::Table::Options`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Options {
+    #[prost(message, required, tag = "1")]
+    pub options: QueueOptions,
+    /// Of the queue.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Dead letters are published on behalf of this user.
+    #[prost(message, optional, tag = "3")]
+    pub owner: Option<Owner>,
+    /// The time of its row in [`super::Table::Deadline`]; 0: it has none.
+    #[prost(uint64, tag = "4")]
+    pub expires_at_ms: u64,
+}
+
+/// See [`super::Table::Exchange`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct OwnedExchange {
+    #[prost(message, required, tag = "1")]
+    pub exchange: Exchange,
+    /// Messages go to the alternate exchange on behalf of this user.
+    #[prost(message, optional, tag = "2")]
+    pub owner: Option<Owner>,
+}
+
+/// See [`super::Table::Binding`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct OwnedBinding {
+    #[prost(message, required, tag = "1")]
+    pub binding: Binding,
+    #[prost(message, optional, tag = "2")]
+    pub owner: Option<Owner>,
+    /// Its target is an auto-delete exchange, so the namespace counts it.
+    #[prost(bool, tag = "3")]
+    pub cascades: bool,
+}

@@ -1,0 +1,50 @@
+//! Validates exchanges, bindings and queue options.
+
+use super::field::{at_most, known, queue};
+use crate::command::{Bind, DeclareExchange, DeclareQueue, ExchangeKind, Label};
+use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, PRIORITY_MAX, ROUTING_KEY_BYTES_MAX, TTL_MS_MAX};
+use crate::names::check_queue_name;
+use crate::reply::Refusal;
+
+pub(crate) fn declare_queue(DeclareQueue { create, options }: &DeclareQueue) -> Result<(), Refusal> {
+    super::create_queue(create)?;
+    labels(&options.labels)?;
+    at_most("expires_ms", options.expires_ms, TTL_MS_MAX, "ms")?;
+    at_most("max_priority", options.max_priority.into(), PRIORITY_MAX.into(), "")?;
+    key("key_header", options.key_header())?;
+    key("id_header", options.id_header())?;
+    let Some(dead_letter) = &options.dead_letter else { return Ok(()) };
+    optional_name("dead_letter", &dead_letter.exchange)?;
+    key("dead_letter", dead_letter.routing_key())
+}
+
+pub(crate) fn declare_exchange(command: &DeclareExchange) -> Result<(), Refusal> {
+    queue(&command.namespace, "name", &command.name)?;
+    known::<ExchangeKind>("kind", command.exchange.kind)?;
+    optional_name("alternate", &command.exchange.alternate)?;
+    labels(&command.exchange.labels)
+}
+
+pub(crate) fn bind(Bind { namespace, binding, .. }: &Bind) -> Result<(), Refusal> {
+    queue(namespace, "source", &binding.source)?;
+    check_queue_name("target", &binding.target)?;
+    key("key", &binding.key)?;
+    pairs("headers", binding.headers.iter().map(|rule| rule.name.len() + rule.value().len()))
+}
+
+fn optional_name(field: &'static str, name: &str) -> Result<(), Refusal> {
+    if name.is_empty() { Ok(()) } else { check_queue_name(field, name) }
+}
+
+fn key(field: &'static str, key: &str) -> Result<(), Refusal> {
+    Refusal::unless_at_most(field, key.len(), ROUTING_KEY_BYTES_MAX, "bytes")
+}
+
+fn labels(labels: &[Label]) -> Result<(), Refusal> {
+    pairs("labels", labels.iter().map(|label| label.name.len() + label.value.len()))
+}
+
+fn pairs(field: &'static str, sizes: impl ExactSizeIterator<Item = usize>) -> Result<(), Refusal> {
+    Refusal::unless_at_most(field, sizes.len(), LABELS_MAX, "")?;
+    Refusal::unless_at_most(field, sizes.sum(), LABEL_BYTES_MAX, "bytes including names")
+}

@@ -1,0 +1,191 @@
+//! Random exchanges, bindings and queue options, and messages that go through them.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use prost::Message as _;
+use quorate_machine::command::{
+    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, HeaderRule, Op, Publish, PublishTo,
+    QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Transact,
+};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_model::naive::Naive;
+use quorate_terms::routing::{DEATH_HEADER, EXCHANGE_HEADER, EXCHANGES, ROUTING_KEY_HEADER};
+
+use crate::ops::{Input, QUEUES, namespace, place, queue};
+use crate::settings::Spoilt;
+use crate::{Tally, publish, tally, transact};
+
+const NAMES: &[&str] = &["a", "b", "c: é/d", "amq.topic", "amq.headers", "amq.fanout"];
+const KEYS: &[&str] = &["", "free", "keyed", "other-free", "orders.eu", "a.b.c.d.e.f", "orders..eu", "."];
+const PATTERNS: &[&str] =
+    &["", "#", "*", "free", "orders.#", "*.eu", "#.eu.#", "orders.eu", "a.b.c.d.e.*", ".#"];
+
+/// What a search has to meet.
+pub const CASES: [&str; 7] = [
+    "in use",
+    "unknown exchange",
+    "fanned out",
+    "skipped",
+    "rejected",
+    "dead-lettered",
+    "dead-lettered again",
+];
+
+/// Changes the command of another input.
+#[derive(Clone, Debug)]
+pub enum Twist {
+    Options(QueueOptions),
+    Role(i32),
+    /// Exchanges and routing keys for the messages in turn, and a tolerance.
+    Via(Vec<(String, Vec<&'static str>)>, i32),
+}
+
+fn one_of(texts: &'static [&str]) -> impl Strategy<Value = String> {
+    select(texts).prop_map(String::from)
+}
+
+fn exchange_or_none() -> impl Strategy<Value = String> {
+    prop_oneof![2 => one_of(NAMES), 1 => Just(String::new())]
+}
+
+fn rarely() -> impl Strategy<Value = bool> {
+    prop::bool::weighted(0.2)
+}
+
+pub fn options() -> impl Strategy<Value = Twist> {
+    let header = || prop::option::weighted(0.25, one_of(&["", "kind"]));
+    let to = (exchange_or_none(), prop::option::of(one_of(KEYS)))
+        .prop_map(|(exchange, routing_key)| DeadLetter { exchange, routing_key });
+    (rarely(), select(&[0, 0, 100, 2000][..]), 0..3u32, header(), header(), prop::option::weighted(0.8, to))
+        .prop_map(|(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter)| {
+            let labels = Vec::new();
+            Twist::Options(QueueOptions {
+                labels,
+                auto_delete,
+                expires_ms,
+                max_priority,
+                key_header,
+                id_header,
+                dead_letter,
+            })
+        })
+}
+
+fn bind() -> impl Strategy<Value = Op> {
+    let target = prop_oneof![3 => (one_of(&QUEUES[..5]), Just(false)), 1 => (one_of(NAMES), Just(true))];
+    let rule = (one_of(&["kind", "size"]), prop::option::of(one_of(&["b", "9"])))
+        .prop_map(|(name, value)| HeaderRule { name, value });
+    let rules = prop_oneof![
+        2 => Just((String::new(), Vec::new(), false)),
+        3 => (one_of(PATTERNS), prop::collection::vec(rule, 0..3), any::<bool>()),
+    ];
+    (one_of(NAMES), target, rules, rarely()).prop_map(
+        |(source, (target, to_exchange), (key, headers, match_any), remove)| {
+            let binding = Binding { source, target, to_exchange, key, headers, match_any };
+            Op::Bind(Bind { namespace: namespace(), binding, remove })
+        },
+    )
+}
+
+/// Declares an exchange, or changes a binding.
+pub fn routing() -> impl Strategy<Value = Input> {
+    let declare = (one_of(&NAMES[..4]), 0..5, any::<bool>(), rarely(), exchange_or_none()).prop_map(
+        |(name, kind, auto_delete, internal, alternate)| {
+            let exchange = Exchange { kind, auto_delete, internal, alternate, labels: Vec::new() };
+            Op::DeclareExchange(DeclareExchange { namespace: namespace(), name, exchange })
+        },
+    );
+    prop_oneof![1 => declare, 3 => bind()].prop_map(|op| Input::Fixed(op.into()))
+}
+
+fn ending() -> impl Strategy<Value = Input> {
+    let renew = |name| Op::RenewQueue(RenewQueue { namespace: namespace(), name });
+    let queue = |(name, [if_unused, if_empty]): (_, [bool; 2])| {
+        Op::RemoveQueue(RemoveQueue { namespace: namespace(), name, if_unused, if_empty })
+    };
+    let exchange =
+        |(name, if_unused)| Op::RemoveExchange(RemoveExchange { namespace: namespace(), name, if_unused });
+    prop_oneof![
+        one_of(&QUEUES).prop_map(renew),
+        (one_of(&QUEUES), any::<[bool; 2]>()).prop_map(queue),
+        (one_of(NAMES), rarely()).prop_map(exchange),
+    ]
+    .prop_map(|op| Input::Fixed(op.into()))
+}
+
+pub fn op() -> impl Strategy<Value = Input> {
+    let address = (exchange_or_none(), prop::collection::vec(select(KEYS), 0..3));
+    let via = (prop::collection::vec(address, 1..3), select(&[0, 1, 1, 2, 2, 2, 3][..]))
+        .prop_map(|(all, tolerance)| Twist::Via(all, tolerance));
+    let sending = prop_oneof![
+        publish::publishing().prop_map(Input::Publish),
+        transact::transacting().prop_map(Input::Transact)
+    ];
+    let create = prop_oneof![queue(), 3..5usize].prop_map(|queue| Input::Create {
+        queue,
+        spoilt: Spoilt::No,
+        retain: None,
+    });
+    let attach = (0..12u8, place(), any::<bool>()).prop_map(|(session, (queue, sub), is_default)| {
+        Input::Attach { session, place: (queue, if is_default { 0 } else { sub }), credit: 3 }
+    });
+    let twisted = prop_oneof![4 => (sending, via), 1 => (create, options()), 1 => (attach, (0..4).prop_map(Twist::Role))];
+    prop_oneof![7 => twisted.prop_map(|both| Input::Twisted(both.into())), 2 => routing(), 1 => ending()]
+}
+
+impl Twist {
+    pub fn apply(&self, op: Op) -> Op {
+        match (self, op) {
+            (Self::Options(options), Op::CreateQueue(create)) => {
+                Op::DeclareQueue(DeclareQueue { create, options: options.clone() })
+            }
+            (Self::Role(role), Op::Attach(mut attach)) => {
+                attach.role = *role;
+                Op::Attach(attach)
+            }
+            (Self::Via(..), Op::Publish(Publish { queue, lengths, messages, attributes, .. })) => {
+                let publish = vec![PublishTo { queue, lengths, messages, attributes }];
+                self.apply(Op::Transact(Transact { publish, ..Transact::default() }))
+            }
+            (Self::Via(addresses, tolerance), Op::Transact(mut transact)) => {
+                transact.publish.iter_mut().rev().take(2).for_each(|batch| address(batch, addresses));
+                Op::Transact(Transact { tolerance: *tolerance, ..transact })
+            }
+            (_, other) => other,
+        }
+    }
+}
+
+fn address(batch: &mut PublishTo, addresses: &[(String, Vec<&str>)]) {
+    batch.queue = EXCHANGES.into();
+    if batch.lengths.iter().sum::<u32>() as usize != batch.messages.len() {
+        return;
+    }
+    let header = |name: &str, value: &str| Header { name: name.into(), value: value.to_owned().into() };
+    let mut encoded = Vec::new();
+    for (length, (exchange, keys)) in batch.lengths.iter().zip(addresses.iter().cycle()) {
+        let mut message = Message::decode(batch.messages.split_to(*length as usize)).expect("a message");
+        message.headers.push(header(EXCHANGE_HEADER, exchange));
+        message.headers.extend(keys.iter().map(|key| header(ROUTING_KEY_HEADER, key)));
+        encoded.push(message.encode_to_vec());
+    }
+    (batch.lengths, batch.messages) = Publish::pack(&encoded);
+}
+
+pub fn count(naive: &Naive, answer: &Outcome, tally: &mut Tally) {
+    let mut add = |case, is_met: bool| tally::add(tally, case, is_met.into());
+    add("in use", matches!(answer, Err(Refusal::InUse { .. })));
+    add("unknown exchange", matches!(answer, Err(Refusal::UnknownExchange(_))));
+    if let Ok(Reply::Transacted(done)) = answer {
+        add("fanned out", done.published.iter().filter(|placed| placed.nth == 0).count() > 2);
+        add("skipped", !done.unroutable.is_empty());
+        add("rejected", !done.rejected.is_empty());
+        for last in naive.queues.values().filter_map(|queue| queue.messages.last()) {
+            let headers = Message::decode(last.bytes.clone()).unwrap_or_default().headers;
+            let deaths = headers.iter().filter(|header| header.name == DEATH_HEADER).count();
+            add("dead-lettered", deaths > 0);
+            add("dead-lettered again", deaths > 1);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! What version 5 adds: its gate, and its limits. The model's search checks the routing.
+
+use prost::Message as _;
+use quorate_machine::command::{
+    Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
+    ExchangeKind, HeaderRule, Label, OnFull, Op, Publish, PublishTo, QueueOptions, QueueSettings,
+    RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance, Transact,
+};
+use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::reply::{Refusal, Reply};
+use quorate_machine::{MemoryStore, apply, check};
+use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
+
+use crate::common::{World, holder};
+
+const WIDE: &str = "celery@host: é/1";
+
+fn queue(name: &str) -> CreateQueue {
+    CreateQueue { name: name.into(), ..CreateQueue::default() }
+}
+
+fn exchange(name: &str, exchange: Exchange) -> Op {
+    Op::DeclareExchange(DeclareExchange { name: name.into(), exchange, ..DeclareExchange::default() })
+}
+
+fn binding(source: &str, target: &str, key: &str) -> Binding {
+    Binding { source: source.into(), target: target.into(), key: key.into(), ..Binding::default() }
+}
+
+fn add(binding: Binding) -> Op {
+    Op::Bind(Bind { binding, ..Bind::default() })
+}
+
+pub fn bind(source: &str, target: &str, key: &str) -> Op {
+    add(binding(source, target, key))
+}
+
+pub fn via(exchange: &str, keys: impl IntoIterator<Item: ToString>) -> Op {
+    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: exchange.to_owned().into() }];
+    let message =
+        |subject| Message { subject, headers: headers.clone(), ..Message::default() }.encode_to_vec();
+    let (lengths, messages) =
+        Publish::pack(&keys.into_iter().map(|key| message(key.to_string())).collect::<Vec<_>>());
+    let publish = vec![PublishTo { queue: EXCHANGES.into(), lengths, messages, attributes: 0 }];
+    Op::Transact(Transact { publish, tolerance: Tolerance::Rejected.into(), ..Transact::default() })
+}
+
+fn remove_exchange(name: &str) -> Op {
+    Op::RemoveExchange(RemoveExchange { name: name.into(), ..RemoveExchange::default() })
+}
+
+fn remove_queue(name: &str) -> Op {
+    Op::RemoveQueue(RemoveQueue { name: name.into(), if_unused: true, ..RemoveQueue::default() })
+}
+
+/// Each succeeds after those before it. For the golden files too.
+pub fn everything_new() -> Vec<Op> {
+    let labels = vec![Label { name: "team".into(), value: "shop".into() }];
+    let options = QueueOptions {
+        labels: labels.clone(),
+        auto_delete: true,
+        expires_ms: 60_000,
+        max_priority: 20,
+        key_header: Some(String::new()),
+        dead_letter: Some(DeadLetter { exchange: "inner".into(), routing_key: Some("dead".into()) }),
+        id_header: Some("id".into()),
+    };
+    let ring =
+        QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
+    let (kind, alternate) = (ExchangeKind::Headers.into(), "amq.fanout".into());
+    let headers = vec![HeaderRule { name: "tier".into(), value: Some("gold".into()) }];
+    let attach = |queue: &str, role: Role| {
+        Op::Attach(Attach {
+            queue: queue.into(),
+            session: holder(40 + role as u8),
+            role: role.into(),
+            credit: 1,
+            ..Attach::default()
+        })
+    };
+    vec![
+        Op::DeclareQueue(DeclareQueue { create: CreateQueue { queue: ring, ..queue("ring") }, options }),
+        Op::CreateQueue(queue(WIDE)),
+        Op::CreateQueue(queue(&"n".repeat(240))),
+        exchange("inner", Exchange { kind, auto_delete: true, internal: true, alternate, labels }),
+        exchange("gone", Exchange::default()),
+        add(Binding { to_exchange: true, ..binding("amq.topic", "inner", "in.#") }),
+        add(Binding { headers, match_any: true, ..binding("inner", WIDE, "") }),
+        bind("amq.fanout", WIDE, ""),
+        bind("amq.topic", "ring", "*.eu"),
+        via("amq.topic", ["in.eu", "nowhere"]),
+        via("amq.topic", ["out.eu"]),
+        attach(WIDE, Role::Exclusive),
+        attach("ring", Role::Passive),
+        Op::RenewQueue(RenewQueue { name: "ring".into(), ..RenewQueue::default() }),
+        remove_queue(&"n".repeat(240)),
+        remove_exchange("gone"),
+    ]
+}
+
+#[test]
+fn an_entry_of_version_4_refuses_all_of_it() {
+    for op in everything_new() {
+        let entry = Batch { format_version: 4, time_ms: 1, commands: vec![op.clone().into()] }.encode();
+        let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
+        assert!(matches!(replies[0], Err(Refusal::Invalid { field: "version", .. })), "{op:?}: {replies:?}");
+    }
+}
+
+fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
+    let reply = world.one(op);
+    assert!(world.rows() < COMMAND_ROWS_MAX + 4 * BINDINGS_MAX, "{} rows for {reply:?}", world.rows());
+    reply
+}
+
+fn limit_of(world: &mut World, op: Op) -> u64 {
+    let Err(Refusal::LimitReached { limit, .. }) = bounded(world, op) else { panic!("no limit was reached") };
+    limit
+}
+
+#[test]
+fn the_work_on_many_bindings_is_bounded() {
+    let world = &mut World { unchecked: true, ..World::new() };
+    let topic = exchange("x", Exchange { kind: ExchangeKind::Topic.into(), ..Exchange::default() });
+    world.entry(vec![topic, Op::CreateQueue(queue("a")), Op::CreateQueue(queue("b"))]);
+    for number in 0..BINDINGS_MAX {
+        bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
+    }
+    assert_eq!(limit_of(world, bind("x", "a", "plain")), BINDINGS_MAX);
+    assert_eq!(limit_of(world, bind("x", "b", "#")), BINDINGS_MAX);
+    bounded(world, bind("x", "b", "plain")).expect("another target and another prefix");
+    assert_eq!(limit_of(world, via("x", 0..1024)), COMMAND_ROWS_MAX);
+    bounded(world, via("x", ["same.1"; 1024])).expect("a key is routed once");
+    bounded(&mut world.again(), remove_queue("a")).expect("it is unused");
+    for is_gone in [false, true] {
+        assert_eq!(bounded(world, remove_exchange("x")), Ok(Reply::ExchangeRemoved { is_gone }));
+        check::check(&world.store).expect("the state is sound");
+    }
+}
+
+#[test]
+fn a_message_reaches_as_many_queues_as_documented() {
+    let world = &mut World { unchecked: true, ..World::new() };
+    let another = |name: &str| vec![Op::CreateQueue(queue(name)), bind("amq.fanout", name, "")];
+    world.entry((0..TRANSACTION_REACH_MAX).flat_map(|number| another(&number.to_string())).collect());
+    let reply = bounded(world, via("amq.fanout", [""]));
+    let Ok(Reply::Transacted(done)) = reply else { panic!("{reply:?}") };
+    assert_eq!(done.published.len() as u64, TRANSACTION_REACH_MAX);
+    world.entry(another("last"));
+    assert_eq!(limit_of(world, via("amq.fanout", [""])), TRANSACTION_REACH_MAX);
+}

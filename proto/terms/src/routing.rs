@@ -1,0 +1,51 @@
+//! How messages address exchanges, and the history that dead-lettering adds to them.
+
+/// In place of a queue's name in a transaction: each message goes to the exchange that it names.
+pub const EXCHANGES: &str = "$exchanges";
+/// Names a message's exchange. Without it, each routing key is the name of a queue.
+pub const EXCHANGE_HEADER: &str = "quorate-exchange";
+/// A routing key; may be repeated. Without it, the subject is the routing key.
+pub const ROUTING_KEY_HEADER: &str = "quorate-routing-key";
+/// One [`Death`] each, the latest first.
+pub const DEATH_HEADER: &str = "quorate-death";
+
+/// How often a queue dead-lettered a message for one reason. The other fields describe the first time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Death<'a> {
+    /// The queue.
+    pub queue: &'a str,
+    /// `parked`, `exhausted`, `expired` or `dropped`.
+    pub reason: &'a str,
+    /// How often.
+    pub count: u64,
+    /// How many other records the message had.
+    pub nth: u64,
+    /// When, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The exchange that the message was published to.
+    pub exchange: &'a str,
+    /// Its first routing key.
+    pub routing_key: &'a str,
+}
+
+impl<'a> Death<'a> {
+    /// Parses a header's value: the fields in order, one per line.
+    pub fn parse(value: &'a [u8]) -> Option<Self> {
+        let mut lines = str::from_utf8(value).ok()?.splitn(7, '\n');
+        Some(Self {
+            queue: lines.next()?,
+            reason: lines.next()?,
+            count: lines.next()?.parse().ok()?,
+            nth: lines.next()?.parse().ok()?,
+            time_ms: lines.next()?.parse().ok()?,
+            exchange: lines.next()?,
+            routing_key: lines.next()?,
+        })
+    }
+
+    /// The header's value.
+    pub fn encode(&self) -> String {
+        let Self { queue, reason, count, nth, time_ms, exchange, routing_key } = self;
+        format!("{queue}\n{reason}\n{count}\n{nth}\n{time_ms}\n{exchange}\n{routing_key}")
+    }
+}
