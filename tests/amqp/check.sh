@@ -15,7 +15,7 @@ lint() {
     "$work/lint/bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     PYTHONPATH='' MYPYPATH=.. "$work/lint/bin/mypy" --strict --follow-imports silent \
         --untyped-calls-exclude conformance --untyped-calls-exclude pika harness conftest.py
-    shellcheck ./*.sh
+    ../shellcheck.sh ./*.sh
 }
 
 prepare() {

@@ -118,11 +118,3 @@ def test_direct_reply_to_reaches_each_caller(client, connect):
         assert address.startswith(f"{REPLY_TO}.")
         client.publish(address, name.upper())
         assert bodies(caller.wait(inboxes[name])) == name.upper()
-
-
-def test_flow_pauses_deliveries(client, queue):
-    client.channel.flow(False)
-    inbox = client.consume(queue)
-    assert client.ready(queue) == 5
-    client.channel.flow(True)
-    client.wait(inbox, 5)

@@ -65,7 +65,7 @@ def test_a_delivery_limit_ends_redelivery(client, source, dead):
     client.publish(queue := source(queue_type="quorum", delivery_limit=2), "a")
     for count in range(3):
         message = client.next(queue)
-        assert message.properties.headers.get("x-delivery-count", 0) == count
+        assert (message.properties.headers or {}).get("x-delivery-count", 0) == count
         client.channel.basic_reject(message.tag)
     assert deaths(client.next(dead)) == [(queue, "delivery_limit", 1)]
 

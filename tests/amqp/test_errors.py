@@ -36,6 +36,7 @@ CASES = [
     (406, "cannot acknowledge", Basic.Consume(queue="amq.rabbitmq.reply-to")),
     (406, "x-match", Queue.Bind(queue=Q, exchange="amq.headers", arguments=x(match="most"))),
     (530, "reuse consumer tag", Queue.Declare(exclusive=True), *2 * [Basic.Consume(consumer_tag="a")]),
+    (540, "active=false", Channel.Flow(False)),
     (540, "prefetch_size", Basic.Qos(prefetch_size=1)),
     (540, "requeue=false", Basic.Recover(requeue=False)),
 ]
@@ -87,7 +88,7 @@ def test_a_closed_channel_discards_frames_and_can_be_opened_again(client, wire):
 
 def test_a_long_reply_text_is_cut_between_characters(client):
     with refused(404, "no queue 'ééé"):
-        client.ready("é" * 127)
+        client.ready("é" * 120)
 
 
 def test_removing_what_is_absent_succeeds(client):
@@ -122,3 +123,8 @@ def test_an_unsupported_feature_is_named(wire, name):
     wire.open().call(Queue.Declare(exclusive=True))
     wire.send(method(UNSUPPORTED[name]))
     assert name in wire.expect((Channel.Close, Connection.Close)).reply_text
+
+
+def test_frames_after_a_close_do_not_reset_the_socket(wire):
+    wire.open().send(method(Connection.Close(200, "", 0, 0), 0) + publish("late", bytes(16 << 20)))
+    wire.expect(Connection.CloseOk)

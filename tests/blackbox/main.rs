@@ -25,6 +25,7 @@ mod directories;
 mod disks;
 mod docs;
 mod examples;
+mod exchanges;
 mod failover;
 mod features;
 mod first_user;

@@ -18,7 +18,7 @@ pub type Call = (&'static str, Whom, Vec<u8>);
 
 /// Each call. One that is not here is told by the test.
 pub fn calls() -> Vec<Call> {
-    [of_cluster(), of_messages(), of_queues(), of_subscriptions(), of_users()].concat()
+    [of_cluster(), of_messages(), of_queues(), of_subscriptions(), of_topology(), of_users()].concat()
 }
 
 fn of_cluster() -> Vec<Call> {
@@ -142,6 +142,33 @@ fn of_queues() -> Vec<Call> {
             Permitted,
             v1::UpdateQueueRequest { name: q(), ..Default::default() }.encode_to_vec(),
         ),
+    ]
+}
+
+fn of_topology() -> Vec<Call> {
+    // These requests all begin with a namespace and a name.
+    let named = || v1::RenewQueueRequest { name: "none".into(), ..Default::default() }.encode_to_vec();
+    let queue = Some(v1::CreateQueueRequest { name: "q".into(), ..Default::default() });
+    let exchange = Some(v1::Exchange { name: "x".into(), ..Default::default() });
+    let binding = Some(v1::Binding { source: "x".into(), target: "q".into(), ..Default::default() });
+    vec![
+        ("Topology.Bind", Permitted, v1::BindRequest { binding, ..Default::default() }.encode_to_vec()),
+        (
+            "Topology.DeclareExchange",
+            Permitted,
+            v1::DeclareExchangeRequest { exchange, ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Topology.DeclareQueue",
+            Permitted,
+            v1::DeclareQueueRequest { queue, options: None }.encode_to_vec(),
+        ),
+        ("Topology.GetQueue", Permitted, named()),
+        ("Topology.ListBindings", Permitted, named()),
+        ("Topology.ListExchanges", Permitted, Vec::new()),
+        ("Topology.RemoveExchange", Permitted, named()),
+        ("Topology.RemoveQueue", Permitted, named()),
+        ("Topology.RenewQueue", Permitted, named()),
     ]
 }
 

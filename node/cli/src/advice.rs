@@ -7,6 +7,7 @@ use quorate_client::Details;
 use super::Failure;
 use super::differs;
 use super::help;
+use super::terminal::quoted;
 
 /// Settings that stay as they were when a queue or subscription was created.
 const FIXED: [&str; 2] = ["order", "retain.latest_per_key"];
@@ -56,18 +57,18 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
     let action = match failure.reason.as_deref() {
         // The field is none of this verb's: it is a setting of the queue.
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
-            typed.queue().map(|queue| format!("enable tracing: `quorate queue update {queue} --trace 64MiB`"))
+            typed.queue().map(quoted).map(|queue| format!("enable tracing: `quorate queue update {queue} --trace 64MiB`"))
         }
         Some("INVALID") => failure.details.get("field").and_then(|field| {
             let help = format!("see `quorate {} --help` for valid values", typed.subcommand.join(" "));
             let range = range(field, &failure.details).unwrap_or_default();
             Some(format!("correct {}{range}; {help}", typed.word_for(field)?))
         }),
-        Some("QUEUE_EXISTS") => failure.details.get("queue").map(|name| match can_change(&failure.details) {
+        Some("QUEUE_EXISTS") => failure.details.get("queue").map(quoted).map(|name| match can_change(&failure.details) {
             true => format!("`quorate queue show {name}` shows its settings; change them with `quorate queue update`, or choose another name"),
             false => "choose another name, or delete the queue first: this setting is fixed when a queue is created".into(),
         }),
-        Some("SUBSCRIPTION_EXISTS") => typed.queue().zip(failure.details.get("subscription")).map(|(queue, name)| {
+        Some("SUBSCRIPTION_EXISTS") => typed.queue().map(quoted).zip(failure.details.get("subscription")).map(|(queue, name)| {
             match can_change(&failure.details) {
                 true => format!("`quorate sub show {queue} {name}` shows its settings; change them with `quorate sub update`, or choose another name"),
                 false => "choose another name, or delete the subscription first: its order is fixed when it is created".into(),

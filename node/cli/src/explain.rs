@@ -40,6 +40,7 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
 
 /// What an obstacle is, and what helps.
 fn text(obstacle: &Obstacle, Watched { queue, sub, .. }: &Watched) -> String {
+    let queue = crate::terminal::quoted(queue);
     let of_sub = if sub == "default" { String::new() } else { format!(" --sub {sub}") };
     let of = |key: &[u8]| match key {
         [] => String::new(),

@@ -191,8 +191,10 @@ async fn get(args: Get) -> Result<(), Failure> {
         (None, Format::Json) if args.watch.is_on() => frame.json(&json!({ "key": args.key, "version": 0 })),
         (None, Format::Table) if args.watch.is_on() => frame.line("absent"),
         (None, _) => {
-            let action =
-                format!("create it with `quorate kv put {} VALUE`, or see `quorate kv list`", args.key);
+            let action = format!(
+                "create it with `quorate kv put {} VALUE`, or see `quorate kv list`",
+                crate::terminal::quoted(&args.key)
+            );
             Err(Failure::new(format!("the key {:?} does not exist", args.key), action))
         }
     };

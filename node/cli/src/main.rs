@@ -7,6 +7,7 @@
 
 mod advice;
 mod allocator;
+mod amqp;
 mod audit;
 #[cfg(feature = "node")]
 mod backup;
@@ -23,6 +24,7 @@ mod definitions;
 mod delayed;
 mod differs;
 mod excerpt;
+mod exchange;
 mod explain;
 mod failure;
 mod frame;
@@ -190,6 +192,12 @@ Examples:
 "
     )]
     Schedule(schedule::Cmd),
+    /// Manage exchanges and bindings, which route messages to queues.
+    #[command(subcommand)]
+    Exchange(exchange::Cmd),
+    /// Migrate from RabbitMQ.
+    #[command(subcommand)]
+    Amqp(amqp::Cmd),
     /// Acknowledge, publish and write keys in one atomic transaction.
     Transact(transact::Args),
     /// Read, write and watch keys in the namespace's key-value store.
@@ -391,6 +399,8 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Parked(subcommand) => parked::run(subcommand).await,
         Cmd::Delayed(subcommand) => delayed::run(subcommand).await,
         Cmd::Publish(args) => Box::pin(publish::run(args)).await,
+        Cmd::Exchange(subcommand) => Box::pin(exchange::run(subcommand)).await,
+        Cmd::Amqp(subcommand) => Box::pin(amqp::run(subcommand)).await,
         Cmd::Route(args) => route::run(args).await,
         Cmd::Schedule(subcommand) => Box::pin(schedule::run(subcommand)).await,
         Cmd::Receive(args) => Box::pin(receive::run(args)).await,
@@ -427,63 +437,5 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::CommandFactory as _;
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn wrong_usage_is_told_from_right() {
-        for right in [
-            "quorate queue create q --order total --lease 30s --backoff 1s..60s",
-            "quorate publish q hello --key k --header a=b",
-            "quorate publish q --file - --key-field /customer/id",
-            "quorate publish q --file photo.jpg --format whole --id photo-7",
-            "quorate read q --since 1h --to 2026-12-24T18:00:00Z --key k",
-            "quorate copy a b --since 1h --to 9 --key k --rate 100",
-            "quorate request q hello --timeout 10s",
-            "quorate receive q --count 5 --wait 1s --body",
-            "quorate queue create q --order key --max-attempts 3 --on-exhausted park-key --per-key-inflight 2",
-            "quorate queue update q --lease 10s --ttl 0",
-            "quorate sub create q audit --filter orders.> --filter-header a=b --from latest",
-            "quorate sub seek q audit --to 2026-12-24T18:00:00Z",
-            "quorate publish q hello --delay 5s --ttl 1h --priority 3",
-            "quorate queue create q --route orders.> --route bills.*",
-            "quorate queue update q --no-routes",
-            "quorate route orders.eu.created hello --key k",
-            "quorate parked redrive q --where key=k --where position=1..9 --rate 100 --dry-run",
-            "quorate delayed reschedule q 7 --delay 1h",
-            "quorate transact --ack q/audit:7:12 --publish next=hello --put order/7=reserved --require-version order/7=0",
-            "quorate kv put order/7 reserved --if-version 0 --ttl 1h",
-            "quorate kv wait order/7 --since 3 --for 1s",
-            "quorate -o json stat q",
-            "quorate stat q -o json --endpoint http://a:1,http://b:2",
-            "quorate tls issue n1 --host a,10.0.0.1",
-            "quorate bench pipeline --producers 8 --consumers 8 --size 1KiB --seconds 5",
-        ] {
-            // Options of a verb follow it; those before it are wrong usage.
-            let parsed = Cli::try_parse_from(right.split(' '));
-            assert_eq!(parsed.is_ok(), !right.starts_with("quorate -o"), "{right}");
-        }
-        for wrong in [
-            "quorate publish q",
-            "quorate publish q a --file b",
-            "quorate tls issue app --client --host a",
-            "quorate publish q a --delay 5s --at 2026-12-24T18:00:00Z",
-            "quorate publish q a --priority 10",
-            "quorate publish q a --format whole",
-            "quorate read q --follow --to 9",
-            "quorate receive q --retry --snooze 5s",
-            "quorate copy a",
-            "quorate queue create q --delay 5s",
-            "quorate delayed reschedule q 7",
-            "quorate parked redrive q --where body=x",
-        ] {
-            assert!(Cli::try_parse_from(wrong.split(' ')).is_err(), "{wrong}");
-        }
-    }
-}
+#[path = "main_test.rs"]
+mod tests;

@@ -249,7 +249,10 @@ async fn move_them(args: Move) -> Result<(), Failure> {
         (Err(error), _) => Err(Failure::from(error).about(&format!("{moved} moved before the failure"))),
         (Ok(()), Some(position)) if moving.moved() == 0 => {
             let what = format!("the message at position {position} is not parked");
-            Err(Failure::new(what, format!("see `quorate parked list {}`", args.queue)))
+            Err(Failure::new(
+                what,
+                format!("see `quorate parked list {}`", crate::terminal::quoted(&args.queue)),
+            ))
         }
         (Ok(()), _) => match args.options.output {
             Format::Json => print_json(&json!({ "messages": moving.moved() })),

@@ -286,7 +286,7 @@ impl Run<'_> {
                 format!("timed out after receiving {} of {count} messages", self.received),
                 format!(
                     "allow more time with --wait, or run `quorate explain {}` to see why",
-                    self.args.queue
+                    crate::terminal::quoted(&self.args.queue)
                 ),
             )),
             _ => Ok(()),

@@ -45,7 +45,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             action: format!(
                 "allow more time with --timeout, or run `quorate explain {0}` to see why; `quorate receive \
                  {0} --reply` sends replies",
-                args.queue
+                crate::terminal::quoted(&args.queue)
             ),
             ..error.into()
         },

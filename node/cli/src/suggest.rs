@@ -43,7 +43,9 @@ pub(super) async fn meant(mut failure: Failure, options: &Options, queue: Option
 fn unknown<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown<'a>> {
     let (kind, list) = match failure.reason.as_deref()? {
         "UNKNOWN_QUEUE" => ("queue", "quorate queue list".to_owned()),
-        "UNKNOWN_SUBSCRIPTION" => ("subscription", format!("quorate sub list {}", queue?)),
+        "UNKNOWN_SUBSCRIPTION" => {
+            ("subscription", format!("quorate sub list {}", crate::terminal::quoted(queue?)))
+        }
         "UNKNOWN_MEMBER" => ("member", "quorate cluster status".to_owned()),
         _ => return None,
     };

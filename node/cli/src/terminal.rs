@@ -31,6 +31,12 @@ pub(super) fn masked(text: &str) -> Cow<'_, str> {
     if text.contains(controls) { text.replace(controls, "·").into() } else { text.into() }
 }
 
+/// A name as one word of a suggested shell command.
+pub(super) fn quoted(name: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
+    if name.chars().all(is_plain) { name.into() } else { format!("'{}'", name.replace('\'', r"'\''")).into() }
+}
+
 /// How many characters a line of standard output has room for.
 pub(super) fn columns() -> usize {
     let stdout = std::io::stdout();

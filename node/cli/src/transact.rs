@@ -26,7 +26,7 @@ Examples:
 ")]
 pub(super) struct Args {
     /// Acknowledge a message: QUEUE[/SUBSCRIPTION]:POSITION:TOKEN. `receive --no-ack -o json` prints the
-    /// position and token.
+    /// position and token. If a queue's name has a slash, add the subscription, such as /default.
     #[arg(long, value_name = "LEASE")]
     ack: Vec<Lease>,
     /// Cancel a delayed message that is not due yet: QUEUE=ID.
@@ -86,7 +86,7 @@ impl FromStr for Lease {
 
 /// A queue and one of its subscriptions, `default` if none is named.
 fn place(text: &str) -> (String, String) {
-    let (queue, subscription) = text.split_once('/').unwrap_or((text, ""));
+    let (queue, subscription) = text.rsplit_once('/').unwrap_or((text, ""));
     (queue.to_owned(), subscription.to_owned())
 }
 

@@ -53,8 +53,10 @@ def celery(*extra: str) -> int:
 
 
 def aio_pika(*extra: str) -> int:
+    # Its 22 MB exceed the limit of 16 MiB, which is RabbitMQ 4's default too.
+    excluded = ["-k", "not test_big_message"]
     with docker_host() as address:
-        return pytest("aio_pika", ["tests", "-o", "log_cli=false", *extra], DOCKER_HOST=address)
+        return pytest("aio_pika", ["tests", "-o", "log_cli=false", *excluded, *extra], DOCKER_HOST=address)
 
 
 def amqp091_go(*extra: str) -> int:

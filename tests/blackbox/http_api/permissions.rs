@@ -42,6 +42,9 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET /v1/queues/{queue}/subscriptions/{subscription}/explain", "", AnyGrant),
     ("GET /v1/queues/{queue}/subscriptions/{subscription}/consumers", "", AnyGrant),
     ("GET /v1/queues/{queue}/subscriptions/{subscription}/rates", "", AnyGrant),
+    ("GET /v1/queues/{queue}/options", "", AnyGrant),
+    ("GET /v1/exchanges", "", AnyGrant),
+    ("GET /v1/exchanges/{exchange}/bindings", "", AnyGrant),
     ("GET /v1/schedules", "", AnyGrant),
     ("POST /v1/queues/{queue}/messages", "x", Grant("publish")),
     ("POST /v1/queues/{queue}/events", EVENT, Grant("publish")),
@@ -96,6 +99,7 @@ fn call(api: &Curl, route: &str, body: &str) -> Reply {
         "{queue}" => "q".to_owned(),
         "{subscription}" => "default".into(),
         "{position}" => "1".into(),
+        "{exchange}" => "amq.topic".into(),
         _ => part.replace(['{', '}'], ""),
     };
     let api =

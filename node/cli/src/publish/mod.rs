@@ -80,8 +80,8 @@ pub(super) struct Args {
     /// [default: the queue's TTL].
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     ttl: Option<Duration>,
-    /// Priority, from 0 to 9 (highest). Requires a queue with priorities enabled.
-    #[arg(long, value_name = "0-9", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=9))]
+    /// Priority, from 0 to 127 (highest). Requires a queue with priorities enabled.
+    #[arg(long, value_name = "0-127", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=127))]
     priority: u8,
     /// Maximum number of unconfirmed messages in flight.
     #[arg(long, value_name = "N", default_value_t = 1024)]

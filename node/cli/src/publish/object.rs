@@ -59,7 +59,7 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
             "priority" => {
                 let priority = value.as_u64().and_then(|priority| u8::try_from(priority).ok());
                 meta.priority =
-                    priority.filter(|priority| *priority <= 9).ok_or("\"priority\" must be 0 to 9")?;
+                    priority.filter(|priority| *priority <= 127).ok_or("\"priority\" must be 0 to 127")?;
             }
             _ => return Err(format!("{name:?} is not a message field; valid fields are {FIELDS}")),
         }
@@ -136,7 +136,7 @@ mod tests {
             (r#"{"body":"a","key":7}"#, "\"key\" is not a string"),
             (r#"{"body":"a","delay":"soon"}"#, "a number with a unit"),
             (r#"{"body":"a","delay":"1s","at":"2026-12-24T18:00:00Z"}"#, "both"),
-            (r#"{"body":"a","priority":10}"#, "0 to 9"),
+            (r#"{"body":"a","priority":128}"#, "0 to 127"),
             (r#"{"body":"a","headers":["a"]}"#, "not an object"),
         ] {
             let problem = read(line).unwrap_err();

@@ -27,7 +27,7 @@ Examples:
     quorate queue create journal --retain for:7d --route 'orders.>'
 ")]
 pub(crate) struct Args {
-    /// Queue name: 1 to 128 characters from a-z A-Z 0-9 . _ -, starting with a letter or digit.
+    /// Queue name: 1 to 240 bytes, without control characters or a space at either end.
     name: String,
     /// Default message TTL, counted from when a message becomes due; 0: never expire [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
@@ -61,6 +61,8 @@ pub(crate) struct Args {
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
     #[command(flatten)]
+    queue_options: super::options::OptionFlags,
+    #[command(flatten)]
     default_subscription: SubFlags,
     #[command(flatten)]
     options: Options,
@@ -79,8 +81,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         trace_bytes: args.trace,
     };
     let new = NewQueue { settings, default_subscription };
-    let queues = args.options.client()?.queues();
-    let answer = match queues.create(&args.name, new.clone()).await {
+    let client = args.options.client()?;
+    let (is_declared, queues) =
+        (args.queue_options.declare(&client, &args.name, &new).await?, client.queues());
+    let mut answer = match queues.create(&args.name, new.clone()).await {
         Err(error) if error.reason() == Some(&Reason::QueueExists) => {
             let failure = Failure::from(error);
             return Err(match queues.show(&args.name).await {
@@ -97,6 +101,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if new.default_subscription.forward != quorate_client::Forward::default() {
         super::check::warn_about(&queues, &args.name).await;
     }
+    answer.created |= is_declared;
     let queue = &answer.queue;
     match args.options.output {
         Format::Json => {

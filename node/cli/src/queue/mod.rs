@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 mod create;
+mod options;
 mod retain;
 mod update;
 
@@ -10,6 +11,7 @@ use std::io::IsTerminal as _;
 use quorate_client::{Client, QueueInfo};
 use serde_json::{Value, json};
 
+use self::options::Extras;
 use super::Failure;
 use super::frame::Frame;
 use super::options::Options;
@@ -97,8 +99,12 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             watch.show(&options, async |frame: &mut Frame| list(&queues.list().await?, frame)).await
         }
         Cmd::Show { name, watch, options } => {
-            let queues = watch.client(&options)?.queues();
-            watch.show(&options, async |frame: &mut Frame| show(queues.show(&name).await?, frame)).await?;
+            let client = watch.client(&options)?;
+            let queues = client.queues();
+            let draw = async |frame: &mut Frame| {
+                show(queues.show(&name).await?, &Extras::of(&client, &name).await, frame)
+            };
+            watch.show(&options, draw).await?;
             check::warn_about(&queues, &name).await;
             Ok(())
         }
@@ -124,12 +130,12 @@ fn list(queues: &[QueueInfo], frame: &mut Frame) -> Result<(), Failure> {
     frame.table(&out)
 }
 
-fn show(queue: QueueInfo, frame: &mut Frame) -> Result<(), Failure> {
+fn show(queue: QueueInfo, extras: &Extras, frame: &mut Frame) -> Result<(), Failure> {
     let stat = queue.stat.unwrap_or_default();
     if frame.format == Format::Json {
         let mut object = to_json(&queue);
         object["consumers"] = stat.consumers.into();
-        return frame.json(&object);
+        return frame.json(&extras.add_to(object));
     }
     let settings = queue.default_subscription.clone().unwrap_or_default();
     let mut out = table(&[
@@ -157,7 +163,8 @@ fn show(queue: QueueInfo, frame: &mut Frame) -> Result<(), Failure> {
         rfc3339(queue.created_at_ms),
         settings.max_attempts.map_or_else(|| "unlimited".into(), |most| most.to_string()),
     ]);
-    frame.table(&out)
+    frame.table(&out)?;
+    extras.print(frame)
 }
 
 impl Destroy {

@@ -7,6 +7,7 @@ use quorate_node::config::Invalid;
 use quorate_node::{Components, Config, Node, StartError};
 use quorate_raft::transport::Reserved;
 
+use super::amqp::Amqp;
 use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{fit_descriptors, not_started};
@@ -49,6 +50,9 @@ pub struct Args {
     /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
+    /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as guest/guest
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
+    amqp: Option<u16>,
 }
 
 /// Removes the data of an ephemeral cluster at the end.
@@ -77,18 +81,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let ports = ports(&args, &mut parts).await?;
     let mut configs = configs(&ports, &dir);
     configs.iter_mut().for_each(|config| fit_descriptors(config, args.nodes.into()));
-    let secured = match args.secure {
-        true => {
-            let [first, second] = [parts.random.id(), parts.random.id()];
-            std::fs::create_dir_all(&dir)
-                .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "choose another --data-dir"))?;
-            Some(Secured::prepare(
-                &dir,
-                std::array::from_fn(|at| if at < 16 { first[at] } else { second[at - 16] }),
-            )?)
-        }
-        false => None,
-    };
+    configs[0].amqp_addr = args.amqp.map(|port| format!("127.0.0.1:{port}"));
+    let secured = args.secure.then(|| secure(&dir, &parts)).transpose()?;
     for config in &mut configs {
         secured.as_ref().map_or(Ok(()), |secured| secured.apply(config))?;
     }
@@ -100,6 +94,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         () = stop.asked() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
     };
+    let amqp = Amqp::start(&nodes[0], &quorate_amqp::Config::default());
     let mut leadership = nodes[0].shard().leadership.clone();
     // The value is released inside: kept, it would block everybody who reads the leadership.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };
@@ -121,11 +116,21 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             commands.iter().try_for_each(|command| print_line(&format!("  {command}")))?;
             // On standard error, because scripts read the lines above.
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
+            let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
+            args.amqp.inspect(|port| note(&format!("AMQP at {login}@127.0.0.1:{port}/")));
             stop.asked().await;
         }
     }
+    amqp.stop().await;
     futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await;
     Ok(())
+}
+
+fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
+    let [first, second] = [parts.random.id(), parts.random.id()];
+    std::fs::create_dir_all(dir)
+        .map_err(|e| Failure::new(format!("{}: {e}", dir.display()), "choose another --data-dir"))?;
+    Secured::prepare(dir, std::array::from_fn(|at| if at < 16 { first[at] } else { second[at - 16] }))
 }
 
 /// Three for each node: those that the flag says, or any that are free.
@@ -156,6 +161,10 @@ fn wrong_log(e: Invalid) -> Failure {
 /// As for `serve`, but the advice names the ports, since no addresses were given.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
+        StartError::Listen { what: "AMQP", .. } => Failure::new(
+            e.to_string(),
+            "choose another port with --amqp PORT, or stop the broker that uses this one",
+        ),
         StartError::Listen { addr, what, source } => Failure::new(
             format!("cannot listen on {addr} for {what}: {source}"),
             "choose other ports with --port-base, or stop the process that uses them, such as another \

@@ -50,6 +50,16 @@ pub struct Args {
     /// How long the HTTP API remembers an Idempotency-Key [default: 1h]
     #[arg(long, value_name = "DURATION")]
     idempotency_window: Option<String>,
+    /// Listen address (host:port) for AMQP 0-9-1 clients, with the TLS settings of --client-addr
+    /// [default: none]
+    #[arg(long, value_name = "ADDR")]
+    amqp_addr: Option<String>,
+    /// RabbitMQ definitions (JSON) whose policies give arguments to new AMQP queues and exchanges
+    #[arg(long, value_name = "FILE")]
+    amqp_policy: Option<String>,
+    /// Maximum number of AMQP connections. Each also counts as up to two client connections [default: 1024]
+    #[arg(long, value_name = "N")]
+    amqp_connections_max: Option<String>,
     /// Address (host:port) that clients use to reach this node, if it differs from the listen address, as in
     /// a container or behind a load balancer
     #[arg(long, value_name = "ADDR")]
@@ -223,6 +233,9 @@ impl Args {
             ("http-hosts", &self.http_hosts),
             ("http-cors-origins", &self.http_cors_origins),
             ("idempotency-window", &self.idempotency_window),
+            ("amqp-addr", &self.amqp_addr),
+            ("amqp-policy", &self.amqp_policy),
+            ("amqp-connections-max", &self.amqp_connections_max),
             ("advertise-client-addr", &self.advertise_client_addr),
             ("advertise-peer-addr", &self.advertise_peer_addr),
             ("peer-fallback-host", &self.peer_fallback_host),

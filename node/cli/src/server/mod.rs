@@ -1,5 +1,6 @@
 //! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
+mod amqp;
 pub(super) mod dev;
 mod fallback;
 mod flags;

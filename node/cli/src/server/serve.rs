@@ -11,6 +11,7 @@ use quorate_raft::Fatal;
 use quorate_storage::disk::{DiskRunner as _, Threads};
 use tokio::time::Instant;
 
+use super::amqp::Amqp;
 pub use super::flags::Args;
 use super::recent::Recent;
 use super::settings::{self, Settings};
@@ -40,6 +41,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
     let mut config = settings.config().map_err(wrong)?;
     settings.threads().map_err(wrong)?;
+    let mut amqp = settings.amqp().map_err(|e| wrong(e.into()))?;
     let transport = settings.transport().map_err(|e| wrong(e.into()))?;
     // openraft's first histogram computes 26 MB of tables. That takes as long as opening the log.
     let tables = async { drop(base2histogram::Histogram::<()>::new()) };
@@ -50,6 +52,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let collector = collector.transpose().map_err(|e| wrong(e.into()))?.map(Arc::new);
     let levels = log::to_stderr(settings.log().map_err(wrong)?);
     fit_descriptors(&mut config, 1);
+    amqp.connections_max = amqp.connections_max.min(config.client_connections_max.div_ceil(2));
     let name = config.name.clone();
     let stop = NodeStop::listen(move || match gather().and_then(|settings| settings.log()) {
         Ok(_) if log::by_variable().is_some() => {
@@ -71,7 +74,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, recent.clone(), &stop).await?;
+        let ended = serve(&config, &parts, &amqp, recent.clone(), &stop).await?;
         let Err(Fatal::Recovers { .. }) = &ended else { break ended };
         once_let_go(|| quorate_node::offline::recover(&config, &parts)).await?;
         tracing::warn!("{name} is now the only member, recovered from its own log");
@@ -94,6 +97,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
 async fn serve(
     config: &Config,
     parts: &Components,
+    amqp: &quorate_amqp::Config,
     recent: Arc<Recent>,
     stop: &NodeStop,
 ) -> Result<Result<(), Fatal>, Failure> {
@@ -103,6 +107,7 @@ async fn serve(
         started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
     };
     node.service().runs_in(recent);
+    let amqp = Amqp::start(&node, amqp);
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
     systemd::ready();
     let ended = tokio::select! {
@@ -115,6 +120,7 @@ async fn serve(
         end_in_time();
     }
     tracing::info!("stopping");
+    amqp.stop().await;
     if ended.is_ok() {
         systemd::stopping();
         node.drain().await;

@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 47] = [
+pub(crate) const KEYS: [&str; 50] = [
     "name",
     "data-dir",
     "client-addr",
@@ -24,6 +24,9 @@ pub(crate) const KEYS: [&str; 47] = [
     "http-hosts",
     "http-cors-origins",
     "idempotency-window",
+    "amqp-addr",
+    "amqp-policy",
+    "amqp-connections-max",
     "advertise-client-addr",
     "advertise-peer-addr",
     "peer-fallback-host",
@@ -150,6 +153,7 @@ impl Settings {
         if let Some(addr) = text("http-addr") {
             config.http_addr = addr.into();
         }
+        config.amqp_addr = text("amqp-addr").filter(|addr| !addr.is_empty()).map(str::to_owned);
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
         config.advertise_peer_addr = text("advertise-peer-addr").map(str::to_owned);
@@ -319,6 +323,7 @@ fn default(key: &str) -> Option<String> {
         "log-stall-after" => Some(format!("{}s", config.raft.log_stall_after.as_secs())),
         "snapshot-rate" => Some(config.raft.snapshot_bytes_per_second.to_string()),
         "compact-above" => Some(config.compact_above_bytes.to_string()),
+        "amqp-connections-max" => Some(quorate_amqp::limits::CONNECTIONS_DEFAULT.to_string()),
         "threads" => Some("0".into()),
         "backup-every" => Some("1h".into()),
         "backup-keep" => Some("24".into()),

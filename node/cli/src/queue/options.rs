@@ -1,0 +1,102 @@
+//! The options of a queue in `queue create` and `queue show`: labels, lifetime and dead-letter exchange.
+
+use std::time::Duration;
+
+use quorate_client::{Binding, Client, DeadLetter, NewQueue, QueueOptions};
+use serde_json::{Value, json};
+
+use crate::Failure;
+use crate::exchange::{binding_json, bindings_table};
+use crate::frame::Frame;
+use crate::table::table;
+use crate::units::duration;
+
+#[derive(clap::Args)]
+pub(super) struct OptionFlags {
+    /// Label the queue; may be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = label)]
+    label: Vec<(String, String)>,
+    /// Delete the queue and its messages when its last consumer leaves.
+    #[arg(long)]
+    auto_delete: bool,
+    /// Delete the queue and its messages after this long without consumers [default: never].
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    expires: Option<Duration>,
+    /// Send parked, exhausted, expired and dropped messages to this exchange [default: none].
+    #[arg(long, value_name = "EXCHANGE")]
+    dead_letter_exchange: Option<String>,
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.into(), value.into())).ok_or("expected NAME=VALUE")
+}
+
+impl OptionFlags {
+    /// Creates the queue if options are given. Returns whether it is new.
+    pub(super) async fn declare(self, client: &Client, name: &str, new: &NewQueue) -> Result<bool, Failure> {
+        let (topology, mut options) = (client.topology(), QueueOptions::default());
+        (options.labels, options.auto_delete, options.expires) =
+            (self.label.into_iter().collect(), self.auto_delete, self.expires);
+        options.dead_letter =
+            self.dead_letter_exchange.map(|exchange| DeadLetter { exchange, routing_key: None });
+        if options == QueueOptions::default() {
+            return Ok(false);
+        }
+        let is_new = topology.queue(name).await.is_err();
+        topology.declare_queue(name, new.clone(), options.clone()).await?;
+        if topology.queue(name).await?.options != options {
+            return Err(Failure::new(
+                format!("queue {name:?} already exists with different options"),
+                "choose another name, or delete the queue first",
+            ));
+        }
+        crate::exchange::warn_if_missing(&topology, options.dead_letter.as_ref().map(|to| &*to.exchange))
+            .await;
+        Ok(is_new)
+    }
+}
+
+/// What a queue has besides its settings.
+#[derive(Default)]
+pub(super) struct Extras(QueueOptions, Vec<Binding>);
+
+impl Extras {
+    /// Nothing from a server that does not know them.
+    pub(super) async fn of(client: &Client, name: &str) -> Self {
+        let topology = client.topology();
+        let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));
+        found.map(|(queue, bindings)| Self(queue.options, bindings)).unwrap_or_default()
+    }
+
+    pub(super) fn add_to(&self, mut queue: Value) -> Value {
+        let Self(options, bindings) = self;
+        if *options != QueueOptions::default() || !bindings.is_empty() {
+            queue["options"] = json!({
+                "labels": options.labels,
+                "auto_delete": options.auto_delete,
+                "expires_ms": options.expires.map(|expires| expires.as_millis() as u64),
+                "dead_letter_exchange": options.dead_letter.as_ref().map(|to| &to.exchange),
+                "dead_letter_routing_key": options.dead_letter.as_ref().map(|to| &to.routing_key),
+                "bindings": bindings.iter().map(binding_json).collect::<Vec<_>>(),
+            });
+        }
+        queue
+    }
+
+    pub(super) fn print(&self, frame: &mut Frame) -> Result<(), Failure> {
+        let (Self(options, bindings), mut out) = (self, table(&["OPTION", "VALUE"]));
+        let own = [
+            ("auto-delete", options.auto_delete.then(|| "yes".into())),
+            ("expires", options.expires.map(|after| humantime::format_duration(after).to_string())),
+            ("dead-letter exchange", options.dead_letter.as_ref().map(|to| format!("{:?}", to.exchange))),
+        ];
+        own.into_iter()
+            .filter_map(|(name, value)| Some([name.into(), value?]))
+            .for_each(|row: [String; 2]| out.add_row(row));
+        options.labels.iter().for_each(|(name, value)| out.add_row([format!("label {name}"), value.clone()]));
+        if *options != QueueOptions::default() {
+            frame.table(&out)?;
+        }
+        if bindings.is_empty() { Ok(()) } else { frame.table(&bindings_table(bindings)) }
+    }
+}

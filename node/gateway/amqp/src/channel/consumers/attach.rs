@@ -1,0 +1,180 @@
+//! Starts and ends consumer sessions, and sets their credit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use amq_protocol::protocol::basic::Consume;
+use amq_protocol::types::ShortString;
+use quorate_client::{Outcome, Reason};
+use quorate_terms::limits::{CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX};
+
+use super::{Consumers, Source, State};
+use crate::declare::{Arguments, Consuming};
+use crate::exception::{ACCESS_REFUSED, NOT_ALLOWED, PRECONDITION_FAILED, Result};
+use crate::limits::{CONSUMERS_MAX, NO_ACK_PREFETCH, PREFETCH_BYTES};
+use crate::message::REPLY_TO;
+use crate::wire::table::string;
+
+impl Consumers {
+    /// Returns the consumer's tag.
+    pub(crate) async fn consume(
+        &mut self,
+        queue: &str,
+        consume: &Consume,
+        arguments: &Arguments,
+    ) -> Result<ShortString> {
+        let tag = if consume.consumer_tag.is_empty() {
+            self.shared.unique("amq.ctag-").into()
+        } else {
+            consume.consumer_tag.clone()
+        };
+        if self.find(&tag).is_some() {
+            return Err(NOT_ALLOWED.with(format!("attempt to reuse consumer tag '{tag}'")));
+        }
+        let rules = Consuming::of(&self.shared.queue(queue).await?, arguments)?;
+        let state = State::Consuming { tag: tag.clone(), no_ack: consume.no_ack, prefetch: self.prefetch };
+        let is_for_replies = consume.queue.as_str() == REPLY_TO;
+        let id = self.attach(queue, state, rules, consume.exclusive || is_for_replies).await?;
+        self.replies = is_for_replies.then_some(id).or(self.replies);
+        Ok(tag)
+    }
+
+    pub(super) async fn attach(
+        &mut self,
+        queue: &str,
+        state: State,
+        rules: Consuming,
+        is_exclusive: bool,
+    ) -> Result<u64> {
+        let (vhost, share) = (&self.shared.vhost, Arc::clone(&self.shared.consumers).try_acquire_owned());
+        let share = share.map_err(|_| {
+            PRECONDITION_FAILED.with(format!("a connection has at most {CONSUMERS_MAX} consumers"))
+        })?;
+        let builder = vhost.client.raw_queue(queue).consumer().credit(self.credit(&state).unwrap_or(1));
+        let (builder, mut name) = match &state {
+            State::Consuming { tag, .. } => {
+                (if is_exclusive { builder.exclusive() } else { builder }, format!("amqp {tag}"))
+            }
+            _ => (builder.passive(), self.shared.unique("amqp basic.get ")),
+        };
+        name.truncate(name.floor_char_boundary(CONSUMER_LABEL_BYTES_MAX));
+        let session = match builder.name(&name).credit_bytes(PREFETCH_BYTES).attach().await {
+            Err(error) if error.reason() == Some(&Reason::InUse) => {
+                return Err(
+                    ACCESS_REFUSED.with(format!("{} in exclusive use", vhost.describe("queue", queue)))
+                );
+            }
+            attached => vhost.check(attached)?,
+        };
+        self.last_source += 1;
+        let source = Source {
+            session,
+            queue: queue.into(),
+            name,
+            state,
+            rules,
+            held: 0,
+            is_dirty: false,
+            _share: share,
+        };
+        self.sources.insert(self.last_source, source);
+        Ok(self.last_source)
+    }
+
+    fn find(&mut self, wanted: &ShortString) -> Option<&mut Source> {
+        self.sources
+            .values_mut()
+            .find(|source| matches!(&source.state, State::Consuming { tag, .. } if tag == wanted))
+    }
+
+    pub(crate) async fn cancel(&mut self, tag: &ShortString) {
+        let Some(source) = self.find(tag) else { return };
+        source.state = State::Cancelled;
+        if source.held > 0 {
+            source.session.set_credit(0);
+            source.release_untaken();
+            source.session.retire().await;
+        }
+        self.settled().await;
+    }
+
+    /// Ends the sessions that have nothing left to do.
+    pub(crate) fn reap(&mut self, is_tick: bool) {
+        let is_over = |_: &u64, source: &mut Source| match source.state {
+            State::Consuming { .. } => false,
+            State::Polling { lingers: true } if !is_tick => false,
+            _ => source.held == 0,
+        };
+        for (_, source) in self.sources.extract_if(.., is_over) {
+            self.detaching.spawn(source.detach());
+        }
+        while self.detaching.try_join_next().is_some() {}
+    }
+
+    /// Requeues everything that is unacknowledged.
+    pub(crate) async fn close(&mut self) {
+        // Unless the whole connection ends, the client gets what is waiting before the channel's end.
+        let written = if self.shared.closing.is_cancelled() {
+            *self.shared.outbox.written().borrow()
+        } else {
+            u64::MAX - 1
+        };
+        self.acknowledge_written(written);
+        self.roll_back();
+        let mut seen = BTreeSet::new();
+        for held in std::mem::take(&mut self.unacked).into_values() {
+            // Only the oldest delivery counts a failure. The others were probably not started.
+            match self
+                .sources
+                .get(&held.source)
+                .filter(|source| source.rules.counts_requeues && seen.insert(held.source))
+            {
+                Some(_) => held.delivery.settle_later(Outcome::retry().because("its channel was closed")),
+                None => held.delivery.leave(),
+            }
+        }
+        self.unwritten.drain(..).for_each(|(_, held)| held.delivery.leave());
+        for source in std::mem::take(&mut self.sources).into_values() {
+            self.detaching.spawn(source.detach());
+        }
+        self.settled().await;
+    }
+
+    pub(crate) fn set_prefetch(&mut self, count: u16, is_global: bool) {
+        *if is_global { &mut self.global_prefetch } else { &mut self.prefetch } = count;
+        // RabbitMQ applies it to new consumers only. Celery expects that of no other broker.
+        if !is_global && self.shared.peer.inner().get("product") == Some(&string("py-amqp")) {
+            for source in self.sources.values_mut() {
+                if let State::Consuming { prefetch, .. } = &mut source.state {
+                    *prefetch = count;
+                }
+            }
+        }
+        for source in self.sources.values() {
+            self.credit(&source.state).inspect(|credit| source.session.set_credit(*credit));
+        }
+    }
+
+    fn credit(&self, state: &State) -> Option<u32> {
+        let State::Consuming { no_ack, prefetch, .. } = *state else { return None };
+        let limit = [prefetch, self.global_prefetch].into_iter().filter(|limit| *limit > 0).min();
+        Some(if no_ack { NO_ACK_PREFETCH } else { limit.map_or(CREDIT_MAX, u32::from) })
+    }
+}
+
+impl Source {
+    pub(super) fn release_untaken(&mut self) {
+        while let Some(Ok(delivery)) = self.session.try_next() {
+            delivery.settle_later(Outcome::release());
+            self.is_dirty = true;
+        }
+    }
+
+    /// If this fails, the session times out.
+    async fn detach(self) {
+        if self.is_dirty {
+            self.session.set_credit(0);
+        }
+        drop(self.session.detach().await);
+    }
+}

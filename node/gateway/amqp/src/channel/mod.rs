@@ -1,0 +1,256 @@
+//! A channel's task: requests in their order, deliveries, and the channel's end.
+
+mod consumers;
+mod publisher;
+mod request;
+mod topology;
+mod transaction;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm, tx};
+use futures::future::{BoxFuture, OptionFuture};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use consumers::Consumers;
+use publisher::{Outgoing, Publisher};
+pub(crate) use request::{Command, Request};
+use topology::Topology;
+use transaction::Transaction;
+
+use crate::declare::Arguments;
+use crate::exception::{COMMAND_INVALID, Exception, NOT_IMPLEMENTED, PRECONDITION_FAILED, Result, ids};
+use crate::limits::OUTBOX_BYTES_MAX;
+use crate::message::REPLY_TO;
+use crate::method;
+use crate::shared::Shared;
+
+/// The answer to a method, unless the client asked for none.
+type Answer = Result<Option<AMQPClass>>;
+
+pub(crate) struct Channel {
+    id: u16,
+    shared: Arc<Shared>,
+    topology: Topology,
+    publisher: Publisher,
+    consumers: Consumers,
+    transaction: Option<Transaction>,
+    /// A method that waits for earlier publishes. Later requests wait for it.
+    next: Option<BoxFuture<'static, AMQPClass>>,
+    is_close_requested: bool,
+}
+
+impl Channel {
+    pub(crate) fn new(id: u16, shared: Arc<Shared>) -> Self {
+        let (publisher, consumers) =
+            (Publisher::new(id, Arc::clone(&shared)), Consumers::new(id, Arc::clone(&shared)));
+        let topology = Topology::new(Arc::clone(&shared));
+        Self {
+            id,
+            shared,
+            topology,
+            publisher,
+            consumers,
+            transaction: None,
+            next: None,
+            is_close_requested: false,
+        }
+    }
+
+    /// Runs until the sender is dropped.
+    pub(crate) async fn run(mut self, mut inbox: UnboundedReceiver<Command>) {
+        let served = self.serve(&mut inbox).await;
+        let flushed = self.publisher.flush().await;
+        self.transaction = None;
+        self.consumers.close().await;
+        if let Err(why) = flushed.and(served) {
+            self.fail(why);
+        }
+        while let Some(command) = inbox.recv().await {
+            self.is_close_requested |= matches!(command.request, Request::Close);
+        }
+        if self.is_close_requested {
+            self.shared.outbox.send(self.id, &method!(Channel, channel::CloseOk {}));
+        }
+    }
+
+    fn fail(&self, why: Exception) {
+        if why.closes_connection() {
+            let _ = self.shared.failure.set(why);
+            self.shared.closing.cancel();
+        } else {
+            tracing::debug!(reason = ?why.to_string(), "closing an AMQP channel");
+            self.shared.outbox.send(self.id, &why.close(self.id));
+        }
+    }
+
+    async fn serve(&mut self, inbox: &mut UnboundedReceiver<Command>) -> Result {
+        let shared = Arc::clone(&self.shared);
+        let (mut written, mut tick) =
+            (shared.outbox.written(), Box::pin(tokio::time::sleep(self.consumers.tick_interval())));
+        loop {
+            self.consumers.acknowledge_written(*written.borrow_and_update());
+            let is_full = shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
+            let can_deliver = self.consumers.can_deliver();
+            let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
+            let is_consuming = !self.consumers.is_empty();
+            tokio::select! {
+                biased;
+                () = &mut tick, if is_consuming => {
+                    self.consumers.tick()?;
+                    tick.set(tokio::time::sleep(self.consumers.tick_interval()));
+                }
+                stored = self.publisher.progress() => stored?,
+                Some(method) = OptionFuture::from(self.next.as_mut()) => {
+                    self.next = None;
+                    let cause = ids(&method);
+                    let answer = Box::pin(self.call(method)).await.map_err(|why| why.during(cause))?;
+                    answer.inspect(|answer| shared.outbox.send(self.id, answer));
+                    let soonest = tick.deadline().min(tokio::time::Instant::now() + self.consumers.tick_interval());
+                    tick.as_mut().reset(soonest);
+                }
+                delivered = poll_fn(|cx| self.consumers.poll_deliver(cx)), if can_deliver => delivered?,
+                command = inbox.recv(), if self.next.is_none() && !is_full => {
+                    let Some(command) = command else { return Ok(()) };
+                    self.take(command)?;
+                    for _ in 0..inbox.len() {
+                        let Some(command) = self.next.is_none().then(|| inbox.try_recv().ok()).flatten() else { break };
+                        self.take(command)?;
+                    }
+                    self.consumers.reap(false);
+                }
+                _ = written.changed(), if awaits_writer => {}
+                () = shared.closing.cancelled(), if is_full => {}
+            }
+        }
+    }
+
+    fn take(&mut self, Command { request, share }: Command) -> Result {
+        match request {
+            Request::Publish(message, ticket) => {
+                let message =
+                    Outgoing { message, replies: self.consumers.replies(), share, ticket: Some(ticket) };
+                match &mut self.transaction {
+                    Some(transaction) => transaction.publish(&self.shared, message)?,
+                    None => self.publisher.push(message),
+                }
+            }
+            Request::Settle { tag, multiple, verdict, method } => {
+                let is_deferred = self.transaction.is_some();
+                self.consumers
+                    .settle(tag, multiple, verdict, is_deferred)
+                    .map_err(|why| why.during(method))?;
+            }
+            Request::Call(method, turn) => {
+                self.next = Some(Box::pin(async move {
+                    let _share = share;
+                    turn.await;
+                    method
+                }));
+            }
+            Request::Refuse(why) => return Err(why),
+            Request::Close => self.is_close_requested = true,
+            Request::CloseOk => {}
+        }
+        Ok(())
+    }
+
+    async fn call(&mut self, method: AMQPClass) -> Answer {
+        self.consumers.settled().await;
+        match method {
+            AMQPClass::Exchange(method) => self.topology.of_exchange(method).await,
+            AMQPClass::Queue(method) => self.topology.of_queue(method).await,
+            AMQPClass::Basic(method) => self.of_basic(method).await,
+            AMQPClass::Tx(method) => self.of_transaction(method).await.map(Some),
+            AMQPClass::Confirm(confirm::AMQPMethod::Select(_)) if self.transaction.is_some() => {
+                Err(PRECONDITION_FAILED.with("cannot switch from tx to confirm mode"))
+            }
+            AMQPClass::Confirm(confirm::AMQPMethod::Select(select)) => {
+                self.publisher.confirmed.get_or_insert(0);
+                Ok((!select.nowait).then_some(method!(Confirm, confirm::SelectOk {})))
+            }
+            // As RabbitMQ does.
+            AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) if !flow.active => {
+                Err(NOT_IMPLEMENTED.with("active=false"))
+            }
+            AMQPClass::Channel(channel::AMQPMethod::Flow(_)) => {
+                Ok(Some(method!(Channel, channel::FlowOk { active: true })))
+            }
+            AMQPClass::Access(access::AMQPMethod::Request(_)) => {
+                Ok(Some(method!(Access, access::RequestOk {})))
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn of_basic(&mut self, method: basic::AMQPMethod) -> Answer {
+        use basic::AMQPMethod::{Cancel, CancelOk, Consume, Get, Qos, Recover, RecoverAsync};
+        match method {
+            Qos(qos) => {
+                self.consumers.set_prefetch(qos.prefetch_count, qos.global);
+                Ok(Some(method!(Basic, basic::QosOk {})))
+            }
+            Consume(consume) => {
+                let queue = match consume.queue.as_str() {
+                    REPLY_TO if !consume.no_ack => {
+                        return Err(PRECONDITION_FAILED.with("reply consumer cannot acknowledge"));
+                    }
+                    REPLY_TO if self.consumers.replies().is_some() => {
+                        return Err(PRECONDITION_FAILED.with("reply consumer already set"));
+                    }
+                    REPLY_TO => self.topology.declare_replies().await?,
+                    name => self.topology.name(name)?.into(),
+                };
+                let consumer_tag =
+                    self.consumers.consume(&queue, &consume, &Arguments::from(&consume.arguments)).await?;
+                Ok((!consume.nowait).then_some(method!(Basic, basic::ConsumeOk { consumer_tag })))
+            }
+            Cancel(basic::Cancel { consumer_tag, nowait }) => {
+                self.consumers.cancel(&consumer_tag).await;
+                Ok((!nowait).then_some(method!(Basic, basic::CancelOk { consumer_tag })))
+            }
+            CancelOk(_) => Ok(None),
+            Get(get) => {
+                let is_sent = self.consumers.get(self.topology.name(get.queue.as_str())?, get.no_ack).await?;
+                Ok((!is_sent).then_some(method!(Basic, basic::GetEmpty {})))
+            }
+            Recover(basic::Recover { requeue: true })
+            | RecoverAsync(basic::RecoverAsync { requeue: true }) => {
+                self.consumers.settle(0, true, request::Verdict::Requeue, false)?;
+                self.consumers.settled().await;
+                Ok(matches!(method, Recover(_)).then_some(method!(Basic, basic::RecoverOk {})))
+            }
+            Recover(_) | RecoverAsync(_) => Err(NOT_IMPLEMENTED.with("requeue=false")),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn of_transaction(&mut self, method: tx::AMQPMethod) -> Result<AMQPClass> {
+        use tx::AMQPMethod::{Commit, Rollback, Select};
+        match (method, &mut self.transaction) {
+            (Select(_), _) if self.publisher.confirmed.is_some() => {
+                Err(PRECONDITION_FAILED.with("cannot switch from confirm to tx mode"))
+            }
+            (Select(_), transaction) => {
+                transaction.get_or_insert_default();
+                Ok(method!(Tx, tx::SelectOk {}))
+            }
+            (Commit(_), Some(transaction)) => {
+                std::mem::take(transaction).commit(self.id, &self.shared, &mut self.consumers).await?;
+                Ok(method!(Tx, tx::CommitOk {}))
+            }
+            (Rollback(_), Some(transaction)) => {
+                *transaction = Transaction::default();
+                self.consumers.roll_back();
+                Ok(method!(Tx, tx::RollbackOk {}))
+            }
+            (Commit(_) | Rollback(_), None) => Err(PRECONDITION_FAILED.with("channel is not transactional")),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+fn unexpected() -> Exception {
+    COMMAND_INVALID.with("a client cannot send this method on a channel")
+}

@@ -1,0 +1,194 @@
+//! Stores a channel's publishes and confirms them.
+//!
+//! Whatever has arrived goes into one transaction, and only one is in flight. That keeps the order across
+//! queues and exchanges, and the client's session applies it once although the leader changes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_client::{Error, Reason, Skipped, Tolerance, Transaction};
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::limits::TRANSACTION_MESSAGES_MAX;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::exception::{Exception, INTERNAL_ERROR, PUBLISH, Result};
+use crate::limits::BATCH_BYTES;
+use crate::message::Published;
+use crate::method;
+use crate::shared::{Shared, Ticket};
+
+/// How often a blocked channel tries again.
+const BLOCKED_RETRY: Duration = Duration::from_millis(500);
+
+/// While no more than this many messages wait, a batch is for one exchange. Consumers then see the order
+/// across queues, as they mostly do on RabbitMQ: Celery expects a revocation to arrive before its task.
+const FEW: usize = 4;
+
+pub(super) struct Outgoing {
+    pub(super) message: Published,
+    /// The channel's queue for direct reply-to.
+    pub(super) replies: Option<Arc<str>>,
+    pub(super) share: OwnedSemaphorePermit,
+    pub(super) ticket: Option<Arc<Ticket>>,
+}
+
+/// Why a transaction was not committed.
+pub(super) struct Failed {
+    pub(super) why: Exception,
+    /// Nothing of it was applied.
+    is_certain: bool,
+}
+
+type Stored = std::result::Result<Skipped, Failed>;
+
+pub(super) struct Publisher {
+    channel: u16,
+    shared: Arc<Shared>,
+    /// In confirm mode, the number of the last publish that was answered.
+    pub(super) confirmed: Option<u64>,
+    waiting: VecDeque<Outgoing>,
+    in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
+    /// Halved after a refusal, which finds a faulty message and fits a batch to the work of routing it.
+    batch_max: usize,
+}
+
+impl Publisher {
+    pub(super) fn new(channel: u16, shared: Arc<Shared>) -> Self {
+        Self {
+            channel,
+            shared,
+            confirmed: None,
+            waiting: VecDeque::new(),
+            in_flight: None,
+            batch_max: TRANSACTION_MESSAGES_MAX,
+        }
+    }
+
+    pub(super) fn push(&mut self, message: Outgoing) {
+        if planted(Bug::ConfirmBeforeCommit) {
+            self.confirm(1, true);
+        }
+        self.waiting.push_back(message);
+    }
+
+    /// Completes one batch, and waits for ever if there is none. Cancel safe.
+    pub(super) async fn progress(&mut self) -> Result {
+        if self.in_flight.is_none() && !self.waiting.is_empty() {
+            let (batch, shared) = (self.next_batch(), Arc::clone(&self.shared));
+            self.in_flight = Some(Box::pin(async move {
+                let stored = commit(&shared, &batch, Tolerance::Rejected, |all| all).await;
+                (batch, stored)
+            }));
+        }
+        let Some(in_flight) = &mut self.in_flight else { return std::future::pending().await };
+        let (batch, stored) = in_flight.await;
+        self.in_flight = None;
+        match stored {
+            Ok(skipped) => {
+                self.batch_max = (self.batch_max + self.batch_max / 16 + 1).min(TRANSACTION_MESSAGES_MAX);
+                self.answer(&batch, &skipped);
+            }
+            Err(failed) if failed.is_certain && batch.len() > 1 => {
+                self.batch_max = batch.len() / 2;
+                batch.into_iter().rev().for_each(|message| self.waiting.push_front(message));
+            }
+            Err(failed) => {
+                self.waiting.clear();
+                return Err(failed.why.during(PUBLISH));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn flush(&mut self) -> Result {
+        while self.in_flight.is_some() || !self.waiting.is_empty() {
+            self.progress().await?;
+        }
+        Ok(())
+    }
+
+    fn next_batch(&mut self) -> Vec<Outgoing> {
+        let mut bytes = 0;
+        let fits = |one: &&Outgoing| {
+            bytes += one.message.bytes();
+            bytes <= BATCH_BYTES
+                && (self.waiting.len() > FEW
+                    || one.message.method.exchange == self.waiting[0].message.method.exchange)
+        };
+        let count = self.waiting.iter().take(self.batch_max).take_while(fits).count().max(1);
+        self.waiting.drain(..count).collect()
+    }
+
+    fn answer(&mut self, batch: &[Outgoing], skipped: &Skipped) {
+        send_returns(self.channel, &self.shared, batch, skipped);
+        if planted(Bug::ConfirmBeforeCommit) {
+            return;
+        }
+        let mut next = 0;
+        for rejected in skipped.rejected.iter().copied().map(u64::from) {
+            self.confirm(rejected - next, true);
+            self.confirm(1, false);
+            next = rejected + 1;
+        }
+        self.confirm(batch.len() as u64 - next, true);
+    }
+
+    fn confirm(&mut self, count: u64, is_stored: bool) {
+        let Some(confirmed) = self.confirmed.as_mut().filter(|_| count > 0) else { return };
+        *confirmed += count;
+        let (delivery_tag, multiple) = (*confirmed, count > 1);
+        let answer = match is_stored {
+            true => method!(Basic, basic::Ack { delivery_tag, multiple }),
+            false => method!(Basic, basic::Nack { delivery_tag, multiple, requeue: false }),
+        };
+        self.shared.outbox.send(self.channel, &answer);
+    }
+}
+
+/// Commits the messages and what `more` adds. Waits while the cluster has no disk space.
+pub(super) async fn commit(
+    shared: &Shared,
+    batch: &[Outgoing],
+    tolerance: Tolerance,
+    more: impl Fn(Transaction) -> Transaction,
+) -> Stored {
+    let mut blocked = None;
+    loop {
+        let mut transaction = more(shared.vhost.client.transaction());
+        for Outgoing { message, replies, .. } in batch {
+            let (converted, content_type) = message
+                .convert(&shared.user, replies.as_deref())
+                .map_err(|why| Failed { why, is_certain: true })?;
+            transaction = transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
+        }
+        match transaction.commit_skipping(tolerance).await {
+            Ok((_, skipped)) => return Ok(skipped),
+            Err(Error::Refused(refusal))
+                if refusal.reason == Reason::NoSpace && !shared.closing.is_cancelled() =>
+            {
+                blocked.get_or_insert_with(|| shared.block());
+                tokio::time::sleep(BLOCKED_RETRY).await;
+            }
+            Err(error @ Error::Refused(_)) => {
+                return Err(Failed { why: Exception::of(&error, &shared.vhost.name), is_certain: true });
+            }
+            // A lost connection is AMQP's only way to say that the outcome is unknown.
+            Err(error) => {
+                return Err(Failed { why: INTERNAL_ERROR.with(error.to_string()), is_certain: false });
+            }
+        }
+    }
+}
+
+/// Returns the mandatory messages that reached no queue.
+pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], skipped: &Skipped) {
+    let unroutable = skipped.unroutable.iter().filter_map(|at| Some(&batch.get(*at as usize)?.message));
+    for Published { method, properties, body } in unroutable.filter(|message| message.method.mandatory) {
+        let (exchange, routing_key, reply_text) =
+            (method.exchange.clone(), method.routing_key.clone(), "NO_ROUTE".into());
+        let returned = method!(Basic, basic::Return { reply_code: 312, reply_text, exchange, routing_key });
+        shared.outbox.send_message(channel, &returned, properties, body);
+    }
+}

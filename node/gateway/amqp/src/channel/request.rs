@@ -1,0 +1,58 @@
+//! What a channel's task is asked to do.
+
+use std::sync::Arc;
+
+use amq_protocol::protocol::{AMQPClass, basic, channel};
+use futures::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::exception::{Exception, ids};
+use crate::message::Published;
+use crate::shared::{Barrier, Ticket};
+
+pub(crate) struct Command {
+    pub(crate) request: Request,
+    /// Of the connection's budget for requests.
+    pub(crate) share: OwnedSemaphorePermit,
+}
+
+pub(crate) enum Request {
+    Publish(Published, Arc<Ticket>),
+    Settle {
+        tag: u64,
+        multiple: bool,
+        verdict: Verdict,
+        method: (u16, u16),
+    },
+    /// Any other method, and when it is its turn.
+    Call(AMQPClass, BoxFuture<'static, ()>),
+    Refuse(Exception),
+    Close,
+    CloseOk,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ack,
+    Requeue,
+    Reject,
+}
+
+impl Request {
+    pub(crate) fn of(method: AMQPClass, barrier: &mut Barrier) -> Self {
+        let negative = |requeue| if requeue { Verdict::Requeue } else { Verdict::Reject };
+        let (tag, multiple, verdict) = match &method {
+            AMQPClass::Basic(basic::AMQPMethod::Ack(ack)) => (ack.delivery_tag, ack.multiple, Verdict::Ack),
+            AMQPClass::Basic(basic::AMQPMethod::Nack(nack)) => {
+                (nack.delivery_tag, nack.multiple, negative(nack.requeue))
+            }
+            AMQPClass::Basic(basic::AMQPMethod::Reject(reject)) => {
+                (reject.delivery_tag, false, negative(reject.requeue))
+            }
+            AMQPClass::Channel(channel::AMQPMethod::Close(_)) => return Self::Close,
+            AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => return Self::CloseOk,
+            _ => return Self::Call(method, barrier.wait()),
+        };
+        Self::Settle { tag, multiple, verdict, method: ids(&method) }
+    }
+}

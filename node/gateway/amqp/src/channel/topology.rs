@@ -1,0 +1,226 @@
+//! The methods of the classes `exchange` and `queue`.
+
+use std::sync::Arc;
+
+use amq_protocol::protocol::{exchange, queue};
+use amq_protocol::types::{FieldTable, ShortString};
+use quorate_client::{DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
+
+use super::{Answer, unexpected};
+use crate::declare::{ExchangeSpec, QueueSpec, binding};
+use crate::exception::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, Result};
+use crate::limits::EXCLUSIVE_EXPIRY;
+use crate::message::REPLY_TO;
+use crate::method;
+use crate::shared::Shared;
+
+pub(super) struct Topology {
+    shared: Arc<Shared>,
+    /// An empty name means the queue that the channel declared last.
+    last_queue: String,
+}
+
+/// AMQP's message count: those that wait for a consumer.
+pub(super) fn waiting(queue: &DeclaredQueue) -> u32 {
+    queue
+        .info
+        .stat
+        .as_ref()
+        .map_or(0, |stat| stat.ready + stat.retrying + stat.unseen)
+        .try_into()
+        .unwrap_or(u32::MAX)
+}
+
+impl Topology {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared, last_queue: String::new() }
+    }
+
+    pub(super) fn name<'a>(&'a self, given: &'a str) -> Result<&'a str> {
+        let name = [given, &self.last_queue].into_iter().find(|name| !name.is_empty());
+        name.ok_or_else(|| NOT_FOUND.with("no previously declared queue"))
+    }
+
+    pub(super) async fn of_exchange(&self, method: exchange::AMQPMethod) -> Answer {
+        use exchange::AMQPMethod::{Bind, Declare, Delete, Unbind};
+        let (vhost, topology) = (&self.shared.vhost, self.shared.vhost.client.topology());
+        let (nowait, answer) = match method {
+            Declare(exchange::Declare { exchange, .. }) | Delete(exchange::Delete { exchange, .. })
+                if exchange.is_empty() =>
+            {
+                return Err(ACCESS_REFUSED.with("operation not permitted on the default exchange"));
+            }
+            Declare(declare) if declare.passive => {
+                vhost.check(topology.exchange(declare.exchange.as_str()).await)?;
+                (declare.nowait, method!(Exchange, exchange::DeclareOk {}))
+            }
+            Declare(exchange::Declare {
+                exchange,
+                kind,
+                durable,
+                auto_delete,
+                internal,
+                nowait,
+                arguments,
+                ..
+            }) => {
+                let (name, kind, arguments) = (exchange.into(), kind.into(), (&arguments).into());
+                ExchangeSpec { name, kind, durable, auto_delete, internal, arguments }.declare(vhost).await?;
+                (nowait, method!(Exchange, exchange::DeclareOk {}))
+            }
+            Delete(exchange::Delete { exchange, if_unused, nowait }) => {
+                let what = vhost.describe("exchange", exchange.as_str());
+                if exchange.as_str().starts_with("amq.") {
+                    return Err(ACCESS_REFUSED.with(format!("deletion of system {what} not allowed")));
+                }
+                self.deleted(&what, topology.remove_exchange(exchange.as_str(), if_unused).await)?;
+                (nowait, method!(Exchange, exchange::DeleteOk {}))
+            }
+            Bind(exchange::Bind { destination, source, routing_key, nowait, arguments }) => {
+                let binding = binding(
+                    source.as_str(),
+                    (destination.as_str(), true),
+                    routing_key.as_str(),
+                    &(&arguments).into(),
+                )?;
+                vhost.check(topology.bind(binding).await)?;
+                (nowait, method!(Exchange, exchange::BindOk {}))
+            }
+            Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments }) => {
+                let binding = binding(
+                    source.as_str(),
+                    (destination.as_str(), true),
+                    routing_key.as_str(),
+                    &(&arguments).into(),
+                )?;
+                vhost.check(topology.unbind(binding).await)?;
+                (nowait, method!(Exchange, exchange::UnbindOk {}))
+            }
+            _ => return Err(unexpected()),
+        };
+        Ok((!nowait).then_some(answer))
+    }
+
+    pub(super) async fn of_queue(&mut self, method: queue::AMQPMethod) -> Answer {
+        use queue::AMQPMethod::{Bind, Declare, Delete, Purge, Unbind};
+        let (vhost, topology) = (&self.shared.vhost, self.shared.vhost.client.topology());
+        let (nowait, answer) = match method {
+            Declare(declare) => {
+                let (name, (message_count, consumer_count)) = self.declare(&declare).await?;
+                self.last_queue.clone_from(&name);
+                let queue = ShortString::truncated(name);
+                (declare.nowait, method!(Queue, queue::DeclareOk { queue, message_count, consumer_count }))
+            }
+            Bind(queue::Bind { queue, exchange, routing_key, nowait, arguments }) => {
+                vhost.check(
+                    topology.bind(self.binding([&exchange, &queue, &routing_key], &arguments).await?).await,
+                )?;
+                (nowait, method!(Queue, queue::BindOk {}))
+            }
+            Unbind(queue::Unbind { queue, exchange, routing_key, arguments }) => {
+                vhost.check(
+                    topology.unbind(self.binding([&exchange, &queue, &routing_key], &arguments).await?).await,
+                )?;
+                (false, method!(Queue, queue::UnbindOk {}))
+            }
+            Purge(purge) => {
+                let name = self.name(purge.queue.as_str())?;
+                let message_count = waiting(&self.shared.queue(name).await?);
+                vhost.check(vhost.client.queues().purge(name).await)?;
+                (purge.nowait, method!(Queue, queue::PurgeOk { message_count }))
+            }
+            Delete(delete) => {
+                let name = self.name(delete.queue.as_str())?;
+                let message_count = self.find(name).await?.as_ref().map(waiting);
+                if message_count.is_some() {
+                    self.deleted(
+                        &vhost.describe("queue", name),
+                        topology.remove_queue(name, delete.if_unused, delete.if_empty).await,
+                    )?;
+                }
+                self.shared.exclusive.lock().remove(name);
+                (delete.nowait, method!(Queue, queue::DeleteOk { message_count: message_count.unwrap_or(0) }))
+            }
+            _ => return Err(unexpected()),
+        };
+        Ok((!nowait).then_some(answer))
+    }
+
+    /// The queue's name, and its counts of messages and consumers.
+    async fn declare(&self, declare: &queue::Declare) -> Result<(String, (u32, u32))> {
+        let (shared, counts) = (&self.shared, |queue: DeclaredQueue| (waiting(&queue), queue.consumers));
+        let name = match declare.queue.as_str() {
+            REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
+            // That is how a server asks whether its client still waits.
+            name if declare.passive || name.starts_with(REPLY_TO) => {
+                let name = self.name(name)?;
+                return Ok((name.into(), counts(shared.use_queue(name).await?)));
+            }
+            "" => shared.unique("amq.gen-"),
+            name if name.starts_with("amq.") => {
+                return Err(
+                    ACCESS_REFUSED.with(format!("queue name '{name}' contains reserved prefix 'amq.*'"))
+                );
+            }
+            name => name.into(),
+        };
+        let (arguments, owner) = ((&declare.arguments).into(), declare.exclusive.then(|| shared.id.clone()));
+        let spec = QueueSpec {
+            name,
+            durable: declare.durable,
+            auto_delete: declare.auto_delete,
+            arguments,
+            kind: None,
+            owner,
+        };
+        let queue = spec.declare(&shared.vhost).await?;
+        if let Some(queue) = queue.as_ref().filter(|_| declare.exclusive) {
+            shared
+                .exclusive
+                .lock()
+                .insert(spec.name.clone(), queue.options.expires == Some(EXCLUSIVE_EXPIRY));
+        }
+        Ok((spec.name, queue.map(counts).unwrap_or_default()))
+    }
+
+    /// Creates a queue for direct reply-to, which ends with its consumer.
+    pub(super) async fn declare_replies(&self) -> Result<String> {
+        let (name, mut options) = (self.shared.unique(&format!("{REPLY_TO}.")), QueueOptions::default());
+        (options.auto_delete, options.expires) = (true, Some(EXCLUSIVE_EXPIRY));
+        let vhost = &self.shared.vhost;
+        vhost.check(vhost.client.topology().declare_queue(&name, NewQueue::default(), options).await)?;
+        Ok(name)
+    }
+
+    async fn find(&self, name: &str) -> Result<Option<DeclaredQueue>> {
+        self.shared
+            .queue(name)
+            .await
+            .map(Some)
+            .or_else(|why| if why.code == NOT_FOUND { Ok(None) } else { Err(why) })
+    }
+
+    async fn binding(
+        &self,
+        [exchange, queue, key]: [&ShortString; 3],
+        arguments: &FieldTable,
+    ) -> Result<quorate_client::Binding> {
+        let name = self.name(queue.as_str())?;
+        self.find(name).await?;
+        let key = if queue.is_empty() && key.is_empty() { name } else { key.as_str() };
+        binding(exchange.as_str(), (name, false), key, &arguments.into())
+    }
+
+    /// Deleting what does not exist succeeds.
+    fn deleted(&self, what: &str, result: std::result::Result<(), Error>) -> Result {
+        match result {
+            Err(error) if error.reason() == Some(&Reason::InUse) => {
+                let has_messages =
+                    error.details().and_then(|details| details.get("what")) == Some("messages");
+                Err(PRECONDITION_FAILED
+                    .with(format!("{what} {}", if has_messages { "not empty" } else { "in use" })))
+            }
+            other => self.shared.vhost.found(other).map(drop),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! A `tx` channel's publishes. Its commit is one transaction of the cluster, with the channel's settles.
+
+use std::sync::Arc;
+
+use quorate_client::Tolerance;
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::limits::{PUBLISH_BYTES_MAX, TRANSACTION_MESSAGES_MAX};
+
+use super::consumers::Consumers;
+use super::publisher::{Outgoing, commit, send_returns};
+use crate::exception::{PRECONDITION_FAILED, PUBLISH, Result};
+use crate::limits::BUFFERED_BYTES_MAX;
+use crate::shared::Shared;
+
+#[derive(Default)]
+pub(super) struct Transaction {
+    messages: Vec<Outgoing>,
+    bytes: usize,
+}
+
+impl Transaction {
+    pub(super) fn publish(&mut self, shared: &Shared, mut outgoing: Outgoing) -> Result {
+        let (bytes, refused) =
+            (outgoing.message.bytes(), |why| PRECONDITION_FAILED.with(why).during(PUBLISH));
+        self.bytes += bytes;
+        if self.messages.len() == TRANSACTION_MESSAGES_MAX || self.bytes > PUBLISH_BYTES_MAX {
+            return Err(refused(format!(
+                "a transaction has at most {TRANSACTION_MESSAGES_MAX} messages and {} MiB",
+                PUBLISH_BYTES_MAX >> 20
+            )));
+        }
+        // The commit has to be read while these wait, so they leave the budget for requests.
+        let share = Arc::clone(&shared.transaction_bytes).try_acquire_many_owned(bytes as u32);
+        outgoing.share = share.map_err(|_| {
+            refused(format!(
+                "the open transactions of a connection have at most {} MiB",
+                BUFFERED_BYTES_MAX >> 20
+            ))
+        })?;
+        outgoing.ticket = None;
+        self.messages.push(outgoing);
+        Ok(())
+    }
+
+    pub(super) async fn commit(self, channel: u16, shared: &Shared, consumers: &mut Consumers) -> Result {
+        let mut messages = &self.messages[..];
+        if planted(Bug::CommitInParts) && !messages.is_empty() {
+            commit(shared, std::mem::take(&mut messages), Tolerance::Unroutable, |all| all)
+                .await
+                .map_err(|failed| failed.why)?;
+        }
+        if !messages.is_empty() || consumers.has_deferred() {
+            let committed =
+                commit(shared, messages, Tolerance::Unroutable, |all| consumers.add_deferred(all)).await;
+            send_returns(channel, shared, messages, &committed.map_err(|failed| failed.why)?);
+        }
+        consumers.committed();
+        consumers.settled().await;
+        Ok(())
+    }
+}

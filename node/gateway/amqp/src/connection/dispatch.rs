@@ -1,0 +1,224 @@
+//! Assembles frames into requests, and hands them to their channels.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
+use bytes::Bytes;
+use quorate_terms::limits::BODY_BYTES_MAX;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+
+use super::reader::{End, Reader};
+use crate::channel::{Channel, Command, Request};
+use crate::exception::{
+    CHANNEL_ERROR, COMMAND_INVALID, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED, PUBLISH,
+    RESOURCE_ERROR, Result, UNEXPECTED_FRAME, ids,
+};
+use crate::limits::{
+    BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
+};
+use crate::login::{Credentials, Logins};
+use crate::message::Published;
+use crate::method;
+use crate::shared::{Barrier, Shared};
+use crate::wire::frame::Frame;
+
+pub(super) struct Dispatcher {
+    shared: Arc<Shared>,
+    credentials: Credentials,
+    channel_max: u16,
+    channels: BTreeMap<u16, Open>,
+    tasks: JoinSet<()>,
+    inbox_bytes: Arc<Semaphore>,
+    /// Announced by the messages that are arriving.
+    partial_bytes: usize,
+    barrier: Barrier,
+}
+
+struct Open {
+    inbox: mpsc::UnboundedSender<Command>,
+    expects: Expects,
+}
+
+#[derive(Default)]
+enum Expects {
+    #[default]
+    Method,
+    Header(basic::Publish),
+    /// The message without its body, the body so far, and its size.
+    Body(Published, Vec<u8>, usize),
+    /// The body of a message that was refused.
+    Skipped,
+}
+
+impl Dispatcher {
+    pub(super) fn new(shared: Arc<Shared>, credentials: Credentials, channel_max: u16) -> Self {
+        let (channels, tasks, barrier) = Default::default();
+        let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
+        Self { shared, credentials, channel_max, channels, tasks, inbox_bytes, partial_bytes: 0, barrier }
+    }
+
+    pub(super) async fn run(
+        &mut self,
+        reader: &mut Reader,
+        logins: &Logins,
+    ) -> std::result::Result<Infallible, End> {
+        loop {
+            match reader.next().await? {
+                (0, Frame::Method(AMQPClass::Connection(method), _)) => {
+                    Box::pin(self.of_connection(method, logins)).await?
+                }
+                (0, _) => Err(CHANNEL_ERROR.with("unexpected frame on channel 0"))?,
+                (id, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Open(_)), _)) => {
+                    self.open(id).map_err(|why| why.during((20, 10)))?
+                }
+                (id, frame) => {
+                    if let Some((request, bytes)) = self.assemble(id, frame)? {
+                        self.hand_over(id, request, bytes).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits for the channels to process their requests and to requeue what is unacknowledged.
+    pub(super) async fn finish(mut self) -> Credentials {
+        self.channels.clear();
+        while self.tasks.join_next().await.is_some() {}
+        self.credentials
+    }
+
+    async fn of_connection(&mut self, method: connection::AMQPMethod, logins: &Logins) -> Result {
+        let connection::AMQPMethod::UpdateSecret(update) = method else {
+            return Err(COMMAND_INVALID
+                .with("unexpected method on an open connection")
+                .during(ids(&AMQPClass::Connection(method))));
+        };
+        let credentials = Credentials { secret: update.new_secret.to_string(), ..self.credentials.clone() };
+        match logins.authenticate(&credentials).await {
+            Ok((client, user)) if user.as_ref().is_none_or(|user| *user == self.shared.user) => {
+                self.shared.vhost.client.adopt_credentials(&client)
+            }
+            _ => return Err(NOT_ALLOWED.with("the new secret was refused").during((10, 70))),
+        }
+        self.credentials = credentials;
+        self.answer(0, &method!(Connection, connection::UpdateSecretOk {}))
+    }
+
+    fn answer(&self, channel: u16, method: &AMQPClass) -> Result {
+        if self.shared.outbox.backlog() > 2 * OUTBOX_BYTES_MAX {
+            return Err(RESOURCE_ERROR.with("the client does not read"));
+        }
+        self.shared.outbox.send(channel, method);
+        Ok(())
+    }
+
+    fn open(&mut self, id: u16) -> Result {
+        while self.tasks.try_join_next().is_some() {}
+        // Channels that are still closing have tasks too.
+        if id > self.channel_max || self.tasks.len() > 2 * usize::from(CHANNELS_MAX) {
+            return Err(NOT_ALLOWED
+                .with(format!("channel {id} exceeds the negotiated channel_max ({})", self.channel_max)));
+        }
+        if self.channels.contains_key(&id) {
+            return Err(CHANNEL_ERROR.with("second 'channel.open' seen"));
+        }
+        #[expect(clippy::disallowed_methods, reason = "each command holds a share of `inbox_bytes`")]
+        let (inbox, commands) = mpsc::unbounded_channel();
+        self.channels.insert(id, Open { inbox, expects: Expects::Method });
+        self.tasks.spawn(Channel::new(id, Arc::clone(&self.shared)).run(commands));
+        self.answer(id, &method!(Channel, channel::OpenOk {}))
+    }
+
+    /// A request and its size, if the frame completes one. Bytes are copied, so that they pin no read buffer.
+    fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
+        let Some(open) = self.channels.get_mut(&id) else {
+            let why = CHANNEL_ERROR.with("expected 'channel.open'");
+            return match frame {
+                // Both sides closed it at the same time.
+                Frame::Method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)), _) => Ok(None),
+                Frame::Method(method, _) => Err(why.during(ids(&method))),
+                _ => Err(why),
+            };
+        };
+        let (message, body, size) = match (std::mem::take(&mut open.expects), frame) {
+            (
+                Expects::Method | Expects::Skipped,
+                Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Publish(publish)), _),
+            ) => {
+                if publish.immediate {
+                    return Err(NOT_IMPLEMENTED.with("immediate=true").during(PUBLISH));
+                }
+                open.expects = Expects::Header(publish);
+                return Ok(None);
+            }
+            (Expects::Method | Expects::Skipped, Frame::Method(method, bytes)) => {
+                // A parsed table is much larger than its encoding.
+                return Ok(Some((
+                    Request::of(method, &mut self.barrier),
+                    16 * bytes + REQUEST_OVERHEAD_BYTES,
+                )));
+            }
+            (Expects::Skipped, Frame::Body(_)) => {
+                open.expects = Expects::Skipped;
+                return Ok(None);
+            }
+            (Expects::Header(_), Frame::Header(size, _)) if size > BODY_BYTES_MAX as u64 => {
+                open.expects = Expects::Skipped;
+                let why = PRECONDITION_FAILED
+                    .with(format!("message size {size} is larger than max size {BODY_BYTES_MAX}"));
+                return Ok(Some((Request::Refuse(why.during(PUBLISH)), REQUEST_OVERHEAD_BYTES)));
+            }
+            (Expects::Header(method), Frame::Header(size, properties)) => {
+                self.partial_bytes += size as usize + properties.len();
+                if self.partial_bytes > BUFFERED_BYTES_MAX {
+                    return Err(RESOURCE_ERROR
+                        .with(format!("partly sent messages exceed {BUFFERED_BYTES_MAX} bytes")));
+                }
+                let message =
+                    Published { method, properties: Bytes::copy_from_slice(&properties), body: Bytes::new() };
+                (message, Vec::with_capacity(size as usize), size as usize)
+            }
+            (Expects::Body(message, mut body, size), Frame::Body(part))
+                if body.len() + part.len() <= size =>
+            {
+                body.extend_from_slice(&part);
+                (message, body, size)
+            }
+            _ => {
+                return Err(UNEXPECTED_FRAME
+                    .with("a message is a method, a content header and a body of the announced size"));
+            }
+        };
+        if body.len() < size {
+            open.expects = Expects::Body(message, body, size);
+            return Ok(None);
+        }
+        self.partial_bytes -= size + message.properties.len();
+        let bytes = message.bytes() + size;
+        Ok(Some((Request::Publish(Published { body: body.into(), ..message }, self.barrier.ticket()), bytes)))
+    }
+
+    async fn hand_over(&mut self, id: u16, request: Request, bytes: usize) -> std::result::Result<(), End> {
+        let (inbox, bytes) = (&self.inbox_bytes, bytes.min(INBOX_BYTES as usize) as u32);
+        let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {
+            Ok(share) => share,
+            // While nothing is read, only the writer notices that the client is gone.
+            Err(_) => tokio::select! {
+                biased;
+                Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
+                () = self.shared.outbox.stuck() => return Err(End::Lost),
+            },
+        };
+        let is_last = matches!(request, Request::Close | Request::CloseOk);
+        if let Some(open) = self.channels.get(&id) {
+            let _ = open.inbox.send(Command { request, share });
+        }
+        if is_last {
+            self.channels.remove(&id);
+        }
+        Ok(())
+    }
+}

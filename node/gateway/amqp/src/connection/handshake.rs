@@ -1,0 +1,135 @@
+//! Opens a connection: authentication, tuning and the virtual host.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amq_protocol::protocol::AMQPClass;
+use amq_protocol::protocol::connection::{AMQPMethod, TuneOk};
+use amq_protocol::types::AMQPValue;
+use quorate_client::{Client, Random, Reason};
+use tokio_util::sync::CancellationToken;
+
+use super::reader::{End, Reader};
+use crate::declare::{Policies, Vhost, namespace_of};
+use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
+use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
+use crate::login::{Credentials, Logins, refused};
+use crate::method;
+use crate::shared::{Outbox, Shared};
+use crate::wire::frame::Frame;
+use crate::wire::table::{self, string};
+
+const CAPABILITIES: [&str; 8] = [
+    "authentication_failure_close",
+    "basic.nack",
+    "connection.blocked",
+    "consumer_cancel_notify",
+    "direct_reply_to",
+    "exchange_exchange_bindings",
+    "per_consumer_qos",
+    "publisher_confirms",
+];
+/// The user name and password on a cluster without users.
+const GUEST: &str = "guest";
+
+/// What the connections of a gateway share.
+pub(crate) struct Host {
+    pub(crate) logins: Logins,
+    pub(crate) policies: Arc<Policies>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) stopping: CancellationToken,
+}
+
+pub(super) struct Opened {
+    pub(super) shared: Shared,
+    pub(super) credentials: Credentials,
+    pub(super) channel_max: u16,
+}
+
+pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>) -> Result<Opened, End> {
+    let expected = |method| End::from(COMMAND_INVALID.with(format!("expected connection.{method}")));
+    reader.protocol_header().await?;
+    outbox.send(0, &start());
+    let Some(AMQPMethod::StartOk(started)) = next(reader).await? else { return Err(expected("start-ok")) };
+    let credentials = Credentials::parse(started.mechanism.as_str(), started.response.as_bytes());
+    let credentials = credentials
+        .ok_or_else(|| ACCESS_REFUSED.with("Login was refused: use the mechanism PLAIN or AMQPLAIN"))?;
+    let (client, user) = host.logins.authenticate(&credentials).await?;
+    let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
+    let user = user.or_else(|| is_guest.then(|| GUEST.into())).ok_or_else(refused)?;
+
+    let (channel_max, frame_max, heartbeat) = (CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_SECONDS);
+    outbox.send(0, &method!(Connection, connection::Tune { channel_max, frame_max, heartbeat }));
+    let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else { return Err(expected("tune-ok")) };
+    let channel_max = tune(&tuned, outbox).map_err(|why| why.during((10, 31)))?;
+
+    let Some(AMQPMethod::Open(open)) = next(reader).await? else { return Err(expected("open")) };
+    let name = String::from(open.virtual_host);
+    let client = enter(client, &name, &user).await.map_err(|why| why.during((10, 40)))?;
+    outbox.send(0, &method!(Connection, connection::OpenOk {}));
+    let vhost = Vhost { name, client, policies: Arc::clone(&host.policies) };
+    let shared =
+        Shared::new(user, vhost, started.client_properties, Arc::clone(outbox), Arc::clone(&host.random));
+    Ok(Opened { shared, credentials, channel_max })
+}
+
+async fn next(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
+    Ok(match reader.next().await? {
+        (0, Frame::Method(AMQPClass::Connection(method), _)) => Some(method),
+        _ => None,
+    })
+}
+
+fn start() -> AMQPClass {
+    let capabilities = table::of(CAPABILITIES.map(|name| (name, AMQPValue::Boolean(true))));
+    let server_properties = table::of([
+        ("product", string("Quorate")),
+        ("version", string(env!("CARGO_PKG_VERSION"))),
+        ("platform", string("Rust")),
+        ("cluster_name", string("quorate")),
+        ("copyright", string("The Quorate authors")),
+        ("information", string(concat!("Licensed under ", env!("CARGO_PKG_LICENSE")))),
+        ("capabilities", AMQPValue::FieldTable(capabilities)),
+    ]);
+    let (mechanisms, locales) = ("PLAIN AMQPLAIN".into(), "en_US".into());
+    method!(
+        Connection,
+        connection::Start { version_major: 0, version_minor: 9, server_properties, mechanisms, locales }
+    )
+}
+
+/// Returns the highest channel number.
+fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
+    let frame_max = if tuned.frame_max == 0 { FRAME_BYTES_MAX } else { tuned.frame_max };
+    if !(FRAME_BYTES_MIN..=FRAME_BYTES_MAX).contains(&frame_max) {
+        return Err(NOT_ALLOWED.with(format!(
+            "negotiated frame_max = {frame_max} is not between {FRAME_BYTES_MIN} and {FRAME_BYTES_MAX}"
+        )));
+    }
+    outbox.tune(
+        frame_max,
+        if tuned.heartbeat == 0 { Duration::MAX } else { Duration::from_secs(tuned.heartbeat.into()) },
+    );
+    match tuned.channel_max {
+        0 => Ok(CHANNELS_MAX),
+        most @ ..=CHANNELS_MAX => Ok(most),
+        most => {
+            Err(NOT_ALLOWED.with(format!("negotiated channel_max = {most} is higher than {CHANNELS_MAX}")))
+        }
+    }
+}
+
+async fn enter(client: Client, vhost: &str, user: &str) -> Result<Client, Exception> {
+    let namespace = namespace_of(vhost);
+    let client = if client.namespace() == namespace { client } else { client.in_namespace(namespace) };
+    let Err(error) = client.namespaces().show(namespace).await else { return Ok(client) };
+    Err(match error.reason() {
+        Some(Reason::UnknownNamespace | Reason::Invalid) => {
+            NOT_ALLOWED.with(format!("vhost {vhost} not found"))
+        }
+        Some(Reason::PermissionDenied) => {
+            NOT_ALLOWED.with(format!("access to vhost '{vhost}' refused for user '{user}'"))
+        }
+        _ => Exception::of(&error, vhost),
+    })
+}

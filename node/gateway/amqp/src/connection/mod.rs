@@ -1,0 +1,91 @@
+//! A connection from its handshake to its end.
+
+mod dispatch;
+mod exclusive;
+mod handshake;
+mod reader;
+
+use std::sync::Arc;
+
+use amq_protocol::protocol::{AMQPClass, connection::AMQPMethod};
+use quorate_client::BoxedIo;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use dispatch::Dispatcher;
+pub(crate) use handshake::Host;
+use reader::{End, Reader};
+
+use crate::exception::CONNECTION_FORCED;
+use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
+use crate::method;
+use crate::shared::Outbox;
+use crate::wire::frame::Frame;
+
+pub(crate) async fn serve(host: Arc<Host>, io: BoxedIo) {
+    let ((read, write), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
+    let (mut reader, frames) = (Reader::new(read, Arc::clone(&outbox)), Arc::clone(&outbox));
+    let writer = AbortOnDropHandle::new(tokio::spawn(async move {
+        frames.write(write).await.inspect_err(|_| frames.close())
+    }));
+    let opening = timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake::open(&host, &mut reader, &outbox)));
+    let end = match host.stopping.run_until_cancelled(opening).await {
+        Some(Ok(Ok(opened))) => Box::pin(run(&host, &mut reader, opened)).await,
+        Some(Ok(Err(end))) => end,
+        Some(Err(_)) | None => End::Lost,
+    };
+    let farewell = async {
+        match end {
+            End::Lost => {}
+            End::Closed => confirm_close(&mut reader, &outbox).await,
+            End::Failed(why) => {
+                tracing::info!(reason = ?why.to_string(), "closing an AMQP connection");
+                outbox.send(0, &why.close(0));
+                await_close_ok(&mut reader, &outbox).await;
+            }
+        }
+        outbox.close();
+        writer.await
+    };
+    // A client that does not answer is cut off.
+    let _ = timeout(CLOSE_TIMEOUT, farewell).await;
+}
+
+async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End {
+    let shared = Arc::new(opened.shared);
+    let mut dispatcher = Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
+    let end = tokio::select! {
+        biased;
+        () = shared.closing.cancelled() => End::Lost,
+        () = host.stopping.cancelled() => CONNECTION_FORCED.with("the node is shutting down").into(),
+        () = exclusive::renew(&shared) => End::Lost,
+        Err(end) = dispatcher.run(reader, &host.logins) => end,
+    };
+    // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.
+    shared.closing.cancel();
+    let credentials = dispatcher.finish().await;
+    exclusive::delete(&shared).await;
+    host.logins.keep(credentials, shared.vhost.client.clone());
+    shared.failure.get().cloned().map_or(end, End::Failed)
+}
+
+/// Some clients still send their channels' frames. Unread bytes would reset the socket, and lose the answer.
+async fn confirm_close(reader: &mut Reader, outbox: &Outbox) {
+    outbox.send(0, &method!(Connection, connection::CloseOk {}));
+    outbox.close();
+    reader.discard().await;
+}
+
+async fn await_close_ok(reader: &mut Reader, outbox: &Outbox) {
+    loop {
+        match reader.next().await {
+            Ok((0, Frame::Method(AMQPClass::Connection(AMQPMethod::CloseOk(_)), _))) | Err(End::Lost) => {
+                return;
+            }
+            Err(End::Closed) => return confirm_close(reader, outbox).await,
+            // Frame boundaries are lost. Closing the socket with unread bytes would discard the reason.
+            Err(End::Failed(_)) => return reader.discard().await,
+            Ok(_) => {}
+        }
+    }
+}

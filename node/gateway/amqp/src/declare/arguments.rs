@@ -1,0 +1,97 @@
+//! The arguments of a declaration, as text.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use amq_protocol::types::{AMQPValue, FieldTable};
+use serde_json::{Map, Value};
+
+use crate::exception::{Exception, PRECONDITION_FAILED, Result};
+use crate::wire::table;
+
+/// A void value is `None`.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(try_from = "Value")]
+pub(crate) struct Arguments(pub(super) BTreeMap<String, Option<String>>);
+
+impl From<&FieldTable> for Arguments {
+    fn from(given: &FieldTable) -> Self {
+        let text = |value: &AMQPValue| match table::scalar(value) {
+            Some(scalar) => Some(String::from_utf8_lossy(&scalar).into()),
+            None => (*value != AMQPValue::Void).then(|| format!("{value:?}")),
+        };
+        Self(given.into_iter().map(|(name, value)| (name.to_string(), text(value))).collect())
+    }
+}
+
+impl TryFrom<Value> for Arguments {
+    type Error = &'static str;
+
+    fn try_from(given: Value) -> std::result::Result<Self, Self::Error> {
+        let given = match given {
+            Value::Object(given) => given,
+            // Older RabbitMQ versions write no arguments as an empty array.
+            Value::Array(none) if none.is_empty() => Map::new(),
+            _ => return Err("arguments must be an object"),
+        };
+        let text = |value| match value {
+            Value::Null => None,
+            Value::String(text) => Some(text),
+            Value::Number(number) if number.is_f64() => number.as_f64().map(|number| number.to_string()),
+            other => Some(other.to_string()),
+        };
+        Ok(Self(given.into_iter().map(|(name, value)| (name, text(value))).collect()))
+    }
+}
+
+impl Arguments {
+    /// Those that have a value.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Argument<'_>> {
+        self.0.iter().filter_map(|(name, value)| Some(Argument { name, value: value.as_deref()? }))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.as_deref()
+    }
+
+    pub(super) fn labels(&self, prefix: &str) -> impl Iterator<Item = (String, String)> {
+        self.iter().map(move |one| (format!("{prefix}{}", one.name), one.value.into()))
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Argument<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) value: &'a str,
+}
+
+impl Argument<'_> {
+    pub(crate) fn invalid(self, expected: &str) -> Exception {
+        PRECONDITION_FAILED
+            .with(format!("invalid arg '{}': expected {expected}, got '{}'", self.name, self.value))
+    }
+
+    /// Names without `x-` are the application's own.
+    pub(crate) fn unknown(self) -> Result {
+        match self.name.starts_with("x-") {
+            true => Err(PRECONDITION_FAILED.with(format!("unsupported arg '{}'", self.name))),
+            false => Ok(()),
+        }
+    }
+
+    pub(crate) fn number<T: FromStr + PartialOrd + std::fmt::Display>(self, least: T, most: T) -> Result<T> {
+        let number = self.value.parse().ok().filter(|number| (&least..=&most).contains(&number));
+        number.ok_or_else(|| self.invalid(&format!("an integer from {least} to {most}")))
+    }
+
+    pub(crate) fn one_of<T: Copy>(self, choices: &[(&str, T)]) -> Result<T> {
+        let found = choices.iter().find(|(name, _)| *name == self.value).map(|(_, choice)| *choice);
+        found.ok_or_else(|| {
+            self.invalid(&choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" or "))
+        })
+    }
+
+    pub(crate) fn boolean(self) -> Result<bool> {
+        self.one_of(&[("true", true), ("false", false)])
+    }
+}

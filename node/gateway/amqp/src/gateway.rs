@@ -1,0 +1,86 @@
+//! Admits connections, and ends them when the gateway stops.
+
+use std::sync::Arc;
+
+use quorate_client::{BoxedIo, ClientBuilder, Random};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::connection::{self, Host};
+use crate::declare::Policies;
+use crate::exception::NOT_ALLOWED;
+use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
+use crate::login::Logins;
+use crate::wire::frame;
+
+/// The gateway's settings.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Further connections are refused.
+    pub connections_max: usize,
+    /// Default arguments for new queues and exchanges.
+    pub policies: Arc<Policies>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self { connections_max: CONNECTIONS_DEFAULT, policies: Arc::default() }
+    }
+}
+
+/// Serves AMQP connections. Listening and TLS are the caller's.
+pub struct Gateway {
+    host: Arc<Host>,
+    connections: TaskTracker,
+    refusals: TaskTracker,
+    connections_max: usize,
+}
+
+impl Gateway {
+    /// `builder` says how to reach the cluster. The gateway adds each connection's credentials.
+    pub fn new(
+        config: Config,
+        random: Arc<dyn Random>,
+        builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
+    ) -> Self {
+        let host = Host {
+            logins: Logins::new(Box::new(builder)),
+            policies: config.policies,
+            random,
+            stopping: CancellationToken::new(),
+        };
+        Self {
+            host: Arc::new(host),
+            connections: TaskTracker::new(),
+            refusals: TaskTracker::new(),
+            connections_max: config.connections_max,
+        }
+    }
+
+    /// Serves a connection in a task of its own, or refuses it at once.
+    pub fn serve(&self, mut io: BoxedIo) {
+        if self.connections.len() < self.connections_max {
+            return drop(self.connections.spawn(connection::serve(Arc::clone(&self.host), io)));
+        }
+        let (why, mut refusal) =
+            (format!("node connection limit ({}) is reached", self.connections_max), Vec::new());
+        frame::put_method(&mut refusal, 0, &NOT_ALLOWED.with(why).close(0));
+        // Closing a socket with unread bytes would discard the refusal.
+        if self.refusals.len() < REFUSALS_MAX {
+            self.refusals.spawn(tokio::time::timeout(REFUSAL_TIMEOUT, async move {
+                io.read_u64().await?;
+                io.write_all(&refusal).await?;
+                io.shutdown().await
+            }));
+        }
+    }
+
+    /// Confirms what was received, requeues unacknowledged messages, and closes all connections. The caller
+    /// sets the deadline.
+    pub async fn stop(&self) {
+        self.host.stopping.cancel();
+        self.connections.close();
+        self.connections.wait().await;
+    }
+}

@@ -1,0 +1,123 @@
+//! Turns a `basic.publish` into a part of a transaction.
+
+use std::time::Duration;
+
+use amq_protocol::protocol::basic;
+use amq_protocol::types::{AMQPValue, FieldTable};
+use bytes::Bytes;
+use quorate_client::{Message, Meta};
+use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, TTL_MS_MAX};
+use quorate_terms::pattern::check_subject;
+use quorate_terms::routing::ROUTING_KEY_HEADER;
+
+use super::{MIRRORED, PROPERTIES_HEADER, REPLY_TO};
+use crate::declare::priority;
+use crate::exception::{PRECONDITION_FAILED, Result, SYNTAX_ERROR};
+use crate::limits::{MIRRORED_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::wire::properties::{Properties, Property};
+use crate::wire::table;
+
+/// A message as a client sent it.
+pub(crate) struct Published {
+    pub(crate) method: basic::Publish,
+    pub(crate) properties: Bytes,
+    pub(crate) body: Bytes,
+}
+
+/// Whether a header's name is one that the cluster or the gateway interprets.
+fn is_reserved(name: &str) -> bool {
+    name.starts_with("quorate-") || name.starts_with("amqp-")
+}
+
+impl Published {
+    pub(crate) fn bytes(&self) -> usize {
+        self.properties.len() + self.body.len() + REQUEST_OVERHEAD_BYTES
+    }
+
+    /// The message to store, and its content type. `replies` is the channel's queue for direct reply-to.
+    pub(crate) fn convert(&self, user: &str, replies: Option<&str>) -> Result<(Message<Bytes>, &str)> {
+        let malformed = || SYNTAX_ERROR.with("malformed content header, or tables nested too deeply");
+        let given = Properties::parse(&self.properties).ok_or_else(malformed)?;
+        let headers = given[Property::Headers].map(|encoded| table::parse(encoded).ok_or_else(malformed));
+        let headers = headers.transpose()?.unwrap_or_default();
+        if let Some(other) =
+            given[Property::UserId].filter(|id| *id != user.as_bytes()).map(String::from_utf8_lossy)
+        {
+            return Err(PRECONDITION_FAILED
+                .with(format!("user_id property set to '{other}' but authenticated user was '{user}'")));
+        }
+
+        let (mut stored, visible) = (given.clone(), without_bcc(&headers));
+        stored[Property::Headers] = visible.as_deref().or_else(|| given[Property::Headers]);
+        if given[Property::ReplyTo] == Some(REPLY_TO.as_bytes()) {
+            let queue =
+                replies.ok_or_else(|| PRECONDITION_FAILED.with("fast reply consumer does not exist"))?;
+            stored[Property::ReplyTo] = Some(queue.as_bytes());
+        }
+
+        let mut meta = self.routing(&headers)?;
+        meta.ttl = given[Property::Expiration].map(expiration).transpose()?;
+        meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
+        let encoded = if stored == given { self.properties.clone() } else { stored.encode().into() };
+        meta.headers.push((PROPERTIES_HEADER.into(), encoded));
+        mirror(&mut meta, &stored, &headers);
+        let content_type = given[Property::ContentType].filter(|text| text.len() <= CONTENT_TYPE_BYTES_MAX);
+        Ok((
+            Message { value: self.body.clone(), meta },
+            content_type.and_then(|text| str::from_utf8(text).ok()).unwrap_or_default(),
+        ))
+    }
+
+    /// The routing key is the subject, if it is a valid one and the only key.
+    fn routing(&self, headers: &FieldTable) -> Result<Meta> {
+        let (key, mut meta) = (self.method.routing_key.as_str(), Meta::default());
+        let header = |key: &[u8]| (ROUTING_KEY_HEADER.to_owned(), Bytes::copy_from_slice(key));
+        for name in ["CC", "BCC"] {
+            match headers.inner().get(name) {
+                None => {}
+                Some(AMQPValue::FieldArray(keys)) => {
+                    meta.headers.extend(
+                        keys.into_iter().filter_map(|key| Some(header(key.as_long_string()?.as_bytes()))),
+                    );
+                }
+                Some(_) => {
+                    return Err(PRECONDITION_FAILED
+                        .with(format!("invalid message: the header {name} must be an array")));
+                }
+            }
+        }
+        if check_subject(key).is_ok() {
+            meta.subject = key.into();
+        }
+        if meta.subject != key || !meta.headers.is_empty() {
+            meta.headers.insert(0, header(key.as_bytes()));
+        }
+        Ok(meta)
+    }
+}
+
+/// The encoded table without `BCC`, if it has that header.
+fn without_bcc(headers: &FieldTable) -> Option<Vec<u8>> {
+    let mut others = headers.contains_key("BCC").then(|| headers.inner().clone())?;
+    others.remove("BCC");
+    table::encode(&others.into())
+}
+
+fn expiration(text: &[u8]) -> Result<Duration> {
+    let text = String::from_utf8_lossy(text);
+    let ms = text.parse().ok().filter(|ms| *ms <= TTL_MS_MAX);
+    ms.map(Duration::from_millis)
+        .ok_or_else(|| PRECONDITION_FAILED.with(format!("invalid expiration '{text}'")))
+}
+
+fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable) {
+    for (property, name) in MIRRORED {
+        meta.headers.extend(properties[property].map(|value| (name.into(), Bytes::copy_from_slice(value))));
+    }
+    let own = headers.into_iter().filter(|(name, _)| !is_reserved(name.as_str()) && name.as_str() != "BCC");
+    let own = own.map(|(name, value)| (name, table::scalar(value).unwrap_or_default()));
+    let own = own.filter(|(_, value)| value.len() <= MIRRORED_BYTES_MAX);
+    // One header is left for the exchange.
+    let room = (HEADERS_MAX - 1).saturating_sub(meta.headers.len());
+    meta.headers.extend(own.take(room).map(|(name, value)| (name.to_string(), value.into_owned().into())));
+}

@@ -1,0 +1,24 @@
+//! Translates between AMQP messages and Quorate's.
+//!
+//! The properties are stored as they arrived, in one header. What routing, filters and native consumers need
+//! is also mirrored into the message's own fields.
+
+mod inbound;
+mod outbound;
+
+pub(crate) use inbound::Published;
+pub(crate) use outbound::{Outbound, outbound};
+
+use crate::wire::properties::Property;
+
+/// Holds the encoded properties.
+const PROPERTIES_HEADER: &str = "amqp-properties";
+/// Properties that are mirrored as headers.
+const MIRRORED: [(Property, &str); 4] = [
+    (Property::CorrelationId, "amqp-correlation-id"),
+    (Property::MessageId, "amqp-message-id"),
+    (Property::ReplyTo, "amqp-reply-to"),
+    (Property::Type, "amqp-type"),
+];
+/// The pseudo-queue of direct reply-to.
+pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";

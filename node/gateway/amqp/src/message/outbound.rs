@@ -1,0 +1,124 @@
+//! Turns a delivery into the fields of `basic.deliver`.
+
+use std::borrow::Cow;
+
+use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
+use bytes::Bytes;
+use quorate_client::{Delivery, Meta};
+use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER};
+
+use super::{MIRRORED, PROPERTIES_HEADER};
+use crate::wire::properties::{Properties, Property};
+use crate::wire::table::{self, string};
+
+pub(crate) struct Outbound<'a> {
+    pub(crate) exchange: ShortString,
+    pub(crate) routing_key: ShortString,
+    pub(crate) properties: Cow<'a, [u8]>,
+}
+
+/// `with_lease` adds the position, the fencing token and the attempt as headers.
+pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
+    let meta = &delivery.meta;
+    let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();
+    let fallback =
+        if meta.subject.is_empty() && exchange.is_empty() { delivery.queue() } else { &meta.subject };
+    let short = |bytes| ShortString::truncated(String::from_utf8_lossy(bytes));
+    let routing_key = short(meta.header(ROUTING_KEY_HEADER).unwrap_or(fallback.as_bytes()));
+    Outbound { exchange: short(exchange), routing_key, properties: properties(delivery, with_lease) }
+}
+
+fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
+    let stored = delivery.meta.header(PROPERTIES_HEADER).filter(|stored| Properties::parse(stored).is_some());
+    let encoded = stored.map_or_else(|| Cow::from(of_native(delivery)), Cow::from);
+    let deaths = delivery.meta.headers.iter().filter(|(name, _)| name == DEATH_HEADER);
+    let deaths: Vec<Death<'_>> = deaths.filter_map(|(_, value)| Death::parse(value)).collect();
+    if deaths.is_empty() && delivery.attempt == 1 && !with_lease {
+        return encoded;
+    }
+    let mut properties = Properties::parse(&encoded).unwrap_or_default();
+    let mut headers = properties[Property::Headers].and_then(table::parse).unwrap_or_default();
+    if !deaths.is_empty() {
+        add_deaths(&mut headers, &deaths, properties[Property::Expiration].take());
+    }
+    if delivery.attempt > 1 {
+        headers.insert("x-delivery-count".into(), number((delivery.attempt - 1).into()));
+    }
+    if with_lease {
+        headers.insert("x-quorate-position".into(), number(delivery.position));
+        headers.insert("x-quorate-token".into(), number(delivery.token));
+        headers.insert("x-quorate-attempt".into(), number(delivery.attempt.into()));
+    }
+    let headers = table::encode(&headers);
+    properties[Property::Headers] = headers.as_deref();
+    properties.encode().into()
+}
+
+fn number(value: u64) -> AMQPValue {
+    AMQPValue::LongLongInt(value.cast_signed())
+}
+
+/// The properties of a message that was not published through AMQP.
+fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
+    let Meta { id, key, headers, priority, .. } = &delivery.meta;
+    let is_own = |name: &str| {
+        name.starts_with("amqp-") || [DEATH_HEADER, EXCHANGE_HEADER, ROUTING_KEY_HEADER].contains(&name)
+    };
+    let headers =
+        headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), string(value)));
+    let headers =
+        table::encode(&table::of(headers.chain((!key.is_empty()).then(|| ("x-quorate-key", string(key))))));
+    let (timestamp, mut all) = ((delivery.published_at_ms / 1000).to_be_bytes(), Properties::default());
+    for (property, name) in MIRRORED {
+        all[property] = delivery.meta.header(name);
+    }
+    for (property, text) in [(Property::ContentType, &delivery.content_type), (Property::MessageId, id)] {
+        if !text.is_empty() {
+            all[property] = Some(&text.as_bytes()[..text.floor_char_boundary(255)]);
+        }
+    }
+    all[Property::Headers] = headers.as_deref();
+    all[Property::DeliveryMode] = Some(&[2]);
+    all[Property::Priority] = (*priority > 0).then_some(std::slice::from_ref(priority));
+    all[Property::Timestamp] = Some(&timestamp);
+    all.encode()
+}
+
+fn reason<'a>(death: &Death<'a>) -> &'a str {
+    match death.reason {
+        "parked" => "rejected",
+        "exhausted" => "delivery_limit",
+        "dropped" => "maxlen",
+        same => same,
+    }
+}
+
+fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option<&[u8]>) {
+    let copies = headers.inner().get("CC").and_then(AMQPValue::as_array).cloned().unwrap_or_default();
+    let record = |death: &Death<'_>| {
+        let keys = [&[string(death.routing_key)], copies.as_slice()].concat();
+        let fields = [
+            ("count", number(death.count)),
+            ("reason", string(reason(death))),
+            ("queue", string(death.queue)),
+            ("time", AMQPValue::Timestamp(death.time_ms / 1000)),
+            ("exchange", string(death.exchange)),
+            ("routing-keys", AMQPValue::FieldArray(keys.into())),
+        ];
+        let original =
+            expiration.filter(|_| death.nth == 0).map(|text| ("original-expiration", string(text)));
+        AMQPValue::FieldTable(table::of(fields.into_iter().chain(original)))
+    };
+    headers.insert(
+        "x-death".into(),
+        AMQPValue::FieldArray(deaths.iter().map(record).collect::<Vec<_>>().into()),
+    );
+    for (which, death) in [("first", deaths.iter().min_by_key(|death| death.nth)), ("last", deaths.first())] {
+        let Some(death) = death else { continue };
+        for (field, value) in
+            [("reason", reason(death)), ("queue", death.queue), ("exchange", death.exchange)]
+        {
+            headers.insert(format!("x-{which}-death-{field}").into(), string(value));
+        }
+    }
+}

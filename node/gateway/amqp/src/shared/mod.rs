@@ -1,0 +1,120 @@
+//! What the channels of one connection share.
+
+mod barrier;
+mod outbox;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use amq_protocol::types::{AMQPValue, FieldTable};
+use parking_lot::Mutex;
+use quorate_client::{DeclaredQueue, Random};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use barrier::{Barrier, Ticket};
+pub(crate) use outbox::Outbox;
+
+use crate::declare::{OWNER_LABEL, Vhost};
+use crate::exception::{Exception, RESOURCE_LOCKED, Result};
+use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
+use crate::method;
+
+pub(crate) struct Shared {
+    /// Marks the connection's exclusive queues.
+    pub(crate) id: String,
+    pub(crate) user: String,
+    pub(crate) vhost: Vhost,
+    /// The client's properties.
+    pub(crate) peer: FieldTable,
+    pub(crate) outbox: Arc<Outbox>,
+    /// Exclusive queues, and whether each has to be renewed.
+    pub(crate) exclusive: Mutex<BTreeMap<String, bool>>,
+    pub(crate) consumers: Arc<Semaphore>,
+    pub(crate) transaction_bytes: Arc<Semaphore>,
+    /// Cancelled when no further request is read.
+    pub(crate) closing: CancellationToken,
+    /// Why a channel closed the connection.
+    pub(crate) failure: OnceLock<Exception>,
+    random: Arc<dyn Random>,
+    /// Channels that wait for disk space.
+    blocked: Mutex<usize>,
+}
+
+/// Tells the client that it is blocked, until the last one is dropped.
+pub(crate) struct Blocked<'a>(&'a Shared);
+
+impl Shared {
+    pub(crate) fn new(
+        user: String,
+        vhost: Vhost,
+        peer: FieldTable,
+        outbox: Arc<Outbox>,
+        random: Arc<dyn Random>,
+    ) -> Self {
+        Self {
+            id: format!("{:016x}", random.next_u64()),
+            user,
+            vhost,
+            peer,
+            outbox,
+            exclusive: Mutex::default(),
+            consumers: Arc::new(Semaphore::new(CONSUMERS_MAX)),
+            transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            closing: CancellationToken::new(),
+            failure: OnceLock::new(),
+            random,
+            blocked: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn unique(&self, prefix: &str) -> String {
+        format!("{prefix}{:016x}{:08x}", self.random.next_u64(), self.random.next_u64() as u32)
+    }
+
+    pub(crate) fn supports(&self, capability: &str) -> bool {
+        let all = self.peer.inner().get("capabilities").and_then(AMQPValue::as_field_table);
+        all.and_then(|all| all.inner().get(capability)) == Some(&AMQPValue::Boolean(true))
+    }
+
+    /// A queue that is not exclusive to another connection.
+    pub(crate) async fn queue(&self, name: &str) -> Result<DeclaredQueue> {
+        let queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+        match queue.options.labels.get(OWNER_LABEL) {
+            Some(owner) if *owner != self.id => Err(RESOURCE_LOCKED.with(format!(
+                "cannot obtain exclusive access to locked {}",
+                self.vhost.describe("queue", name)
+            ))),
+            _ => Ok(queue),
+        }
+    }
+
+    /// The same, for requests that count as use of the queue.
+    pub(crate) async fn use_queue(&self, name: &str) -> Result<DeclaredQueue> {
+        let queue = self.queue(name).await?;
+        let is_renewed = self.exclusive.lock().get(name) == Some(&true);
+        if queue.options.expires.is_some() && queue.consumers == 0 && !is_renewed {
+            self.vhost.check(self.vhost.client.topology().renew_queue(name).await)?;
+        }
+        Ok(queue)
+    }
+
+    pub(crate) fn block(&self) -> Blocked<'_> {
+        let mut blocked = self.blocked.lock();
+        *blocked += 1;
+        if *blocked == 1 && self.supports("connection.blocked") {
+            self.outbox.send(0, &method!(Connection, connection::Blocked { reason: "low on disk".into() }));
+        }
+        Blocked(self)
+    }
+}
+
+impl Drop for Blocked<'_> {
+    fn drop(&mut self) {
+        let mut blocked = self.0.blocked.lock();
+        *blocked -= 1;
+        if *blocked == 0 && self.0.supports("connection.blocked") {
+            self.0.outbox.send(0, &method!(Connection, connection::Unblocked {}));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The frames that wait for a client. Adding never blocks, so that leases are extended while a client does
+//! not read. Whoever adds checks [`Outbox::backlog`] first.
+
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use amq_protocol::protocol::AMQPClass;
+use parking_lot::Mutex;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::{Notify, watch};
+
+use crate::limits::{CLOSE_TIMEOUT, FRAME_BYTES_MAX, OUTBOX_BYTES};
+use crate::wire::frame;
+
+/// What was negotiated.
+#[derive(Clone, Copy)]
+struct Tuning {
+    frame_max: u32,
+    heartbeat: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    waiting: Mutex<Vec<u8>>,
+    /// Bytes ever added, and ever written.
+    added: AtomicU64,
+    written: watch::Sender<u64>,
+    is_closed: AtomicBool,
+    wake: Notify,
+    tuning: OnceLock<Tuning>,
+}
+
+impl Outbox {
+    /// `heartbeat` is [`Duration::MAX`] if there are none.
+    pub(crate) fn tune(&self, frame_max: u32, heartbeat: Duration) {
+        let _ = self.tuning.set(Tuning { frame_max, heartbeat });
+    }
+
+    pub(crate) fn frame_max(&self) -> u32 {
+        self.tuning.get().map_or(FRAME_BYTES_MAX, |tuning| tuning.frame_max)
+    }
+
+    pub(crate) fn heartbeat(&self) -> Duration {
+        self.tuning.get().map_or(Duration::MAX, |tuning| tuning.heartbeat)
+    }
+
+    /// Returns the count of written bytes at which these are out.
+    pub(crate) fn add(&self, put: impl FnOnce(&mut Vec<u8>)) -> u64 {
+        let mut waiting = self.waiting.lock();
+        if self.is_closed.load(Ordering::Relaxed) {
+            return u64::MAX;
+        }
+        let before = waiting.len();
+        put(&mut waiting);
+        if before == 0 {
+            self.wake.notify_one();
+        }
+        let more = (waiting.len() - before) as u64;
+        self.added.fetch_add(more, Ordering::Relaxed) + more
+    }
+
+    pub(crate) fn send(&self, channel: u16, method: &AMQPClass) {
+        self.add(|out| frame::put_method(out, channel, method));
+    }
+
+    pub(crate) fn send_message(
+        &self,
+        channel: u16,
+        method: &AMQPClass,
+        properties: &[u8],
+        body: &[u8],
+    ) -> u64 {
+        self.add(|out| {
+            frame::put_method(out, channel, method);
+            frame::put_content(out, channel, properties, body, self.frame_max());
+        })
+    }
+
+    /// Bytes that are not written yet.
+    pub(crate) fn backlog(&self) -> u64 {
+        self.added.load(Ordering::Relaxed).saturating_sub(*self.written.borrow())
+    }
+
+    /// The count of written bytes.
+    pub(crate) fn written(&self) -> watch::Receiver<u64> {
+        self.written.subscribe()
+    }
+
+    /// Returns a while after the socket has failed.
+    pub(crate) async fn stuck(&self) {
+        loop {
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
+            if self.is_closed.load(Ordering::Relaxed) {
+                return;
+            }
+        }
+    }
+
+    /// Takes nothing more. The writer ends after what is waiting.
+    pub(crate) fn close(&self) {
+        let _waiting = self.waiting.lock();
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    /// Writes frames and heartbeats.
+    pub(crate) async fn write(&self, mut io: impl AsyncWrite + Unpin) -> io::Result<()> {
+        let mut taken = Vec::new();
+        loop {
+            if tokio::time::timeout(self.heartbeat() / 2, self.wake.notified()).await.is_err() {
+                self.add(|out| out.extend(frame::HEARTBEAT));
+                taken = Vec::new();
+            }
+            let is_last = self.is_closed.load(Ordering::Relaxed);
+            std::mem::swap(&mut taken, &mut self.waiting.lock());
+            io.write_all(&taken).await?;
+            io.flush().await?;
+            self.written.send_modify(|written| *written += taken.len() as u64);
+            if is_last {
+                return Ok(());
+            }
+            taken.clear();
+            taken.shrink_to(2 * OUTBOX_BYTES as usize);
+        }
+    }
+}

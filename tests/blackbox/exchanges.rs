@@ -1,0 +1,110 @@
+//! Exchanges, queue options and wide queue names, without AMQP.
+
+use bytes::Bytes;
+use quorate_client::{
+    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Grant, Message, NewQueue, NewUser,
+    Permission, QueueOptions, Reason, Tolerance,
+};
+use serde_json::json;
+
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, runtime, s, until};
+
+const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
+
+#[test]
+fn a_wide_name_stays_whole_in_leases_metrics_advice_and_history() {
+    let cluster = Cluster::start(1, &[]);
+    // Its name is a part of the wide one.
+    cluster.quorate(&["queue", "create", "it's a/b"]).ok();
+    cluster.quorate(&["queue", "create", WIDE, "--forward", "parked=it's a/b"]).ok();
+    let api = Curl::new(&cluster.nodes()[0].http_addr);
+    let path = WIDE.bytes().fold("POST /v1/queues/".to_owned(), |path, byte| format!("{path}%{byte:02X}"));
+    let lease = || {
+        api.ok(&format!("{path}/messages"), "x");
+        api.ok(&format!("{path}/receive"), "")["messages"][0]["lease"].take()
+    };
+    cluster.quorate(&["transact", "--ack", lease().as_str().expect("a lease")]).ok();
+    api.ok(&format!("{path}/settle"), json!([{ "lease": lease(), "outcome": "park" }]).to_string());
+    assert_eq!(cluster.stat("it's a/b", "length"), 1);
+
+    let advice = cluster.quorate(&["explain", WIDE]).ok().stdout;
+    assert!(advice.contains(r#"list 'it'\''s a/b,c:"é"\ $x'`"#), "{advice}");
+    until("an escaped label", s(30), || {
+        let metrics = api.call("GET /metrics", "").body;
+        metrics.contains(r#"queue="it's a/b,c:\"é\"\\ $x""#).then_some(())
+    });
+}
+
+#[test]
+fn the_command_line_sets_up_a_dead_letter_exchange() {
+    let cluster = Cluster::start(1, &[]);
+    for line in [
+        "exchange create graveyard --type topic",
+        "queue create dead",
+        "exchange bind graveyard dead --key jobs.#",
+        "queue create jobs --ttl 1ms --label team=shop --dead-letter-exchange graveyard",
+        "publish jobs late",
+    ] {
+        cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
+    }
+    assert_eq!(cluster.json(&["receive", "dead", "--count", "1", "--wait", "30s"])["body"], "late");
+    assert_eq!(cluster.json(&["queue", "show", "jobs"])["options"]["labels"], json!({ "team": "shop" }));
+    assert_eq!(cluster.json(&["queue", "show", "dead"])["options"]["bindings"][0]["key"], "jobs.#");
+    cluster.quorate(&["queue", "create", "jobs", "--auto-delete"]).fails(1, &["different options"]);
+    cluster.quorate(&["exchange", "unbind", "graveyard", "dead"]).fails(1, &["no such binding"]);
+    assert!(cluster.quorate(&["export"]).ok().stderr.contains("omitted the exchanges"));
+}
+
+async fn publish(client: &Client, exchange: &str, key: &str) -> Result<(), Error> {
+    let message = Message::new(Bytes::new()).subject(key);
+    client
+        .transaction()
+        .publish_via(exchange, message, "")
+        .commit_skipping(Tolerance::Unroutable)
+        .await
+        .map(drop)
+}
+
+#[test]
+fn no_route_leads_around_a_grant() {
+    let cluster = Cluster::start(1, &[]);
+    runtime().block_on(async {
+        let mut client = cluster.client(s(30));
+        let own = Grant::queue("own*", [Permission::Publish, Permission::Consume, Permission::Manage]);
+        for (name, grant) in [("ada", Grant::admin()), ("ben", own)] {
+            let token = client.users().new_token(name);
+            let user =
+                NewUser { token: Some(("t".into(), token.clone())), grants: vec![grant], password: None };
+            client.users().create(name, user).await.expect("a user");
+            client = Client::builder()
+                .endpoints([cluster.endpoints()])
+                .token(token.as_str())
+                .build()
+                .expect("a client");
+        }
+        let topology = client.topology();
+        let declare = async |exchange: &str, key: &str| {
+            let mut options = QueueOptions::default();
+            options.dead_letter =
+                Some(DeadLetter { exchange: exchange.into(), routing_key: Some(key.into()) });
+            topology.declare_queue("own", NewQueue::default(), options).await
+        };
+        for (name, expected) in [("own", Ok(())), ("foreign", Err(Some(Reason::PermissionDenied)))] {
+            let mut exchange = Exchange::new("own", ExchangeKind::Fanout);
+            exchange.alternate = Some(name.into());
+            let results = [
+                topology.declare_exchange(exchange).await,
+                declare(name, "").await,
+                declare("", name).await,
+                topology.bind(Binding::new(name, "own", "")).await,
+                topology.bind(Binding::new("own", name, "")).await,
+                publish(&client, name, "key").await,
+                publish(&client, "", name).await,
+            ];
+            let reasons = results.map(|result| result.map_err(|error| error.reason().cloned()));
+            assert_eq!(reasons.to_vec(), vec![expected; 7]);
+        }
+        assert_eq!(topology.exchanges().await.expect("a list").len(), 1);
+    });
+}
