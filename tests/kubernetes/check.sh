@@ -14,7 +14,7 @@ lint() {
     "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
     "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     "$bin/mypy" --strict harness conftest.py
-    shellcheck ./*.sh cluster/*.sh
+    ../shellcheck.sh ./*.sh cluster/*.sh
 }
 
 scenarios() {

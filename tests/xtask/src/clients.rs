@@ -1,4 +1,4 @@
-//! The Python and TypeScript clients and the conformance suite, each of which has a `check.sh`.
+//! The clients and the suites outside Rust, each of which has a `check.sh`.
 
 use std::path::PathBuf;
 
@@ -7,21 +7,24 @@ use crate::run::{cargo, command, root, run, step};
 const PYTHON: &str = "client/python";
 const TYPESCRIPT: &str = "client/typescript";
 const CONFORMANCE: &str = "tests/conformance";
+const AMQP: &str = "tests/amqp";
+const KUBERNETES: &str = "tests/kubernetes";
 /// The client crate and those that it needs.
 const CRATES: &str = "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
 
 pub fn lint() -> bool {
-    check(PYTHON, "lint") & check(TYPESCRIPT, "lint")
+    check(PYTHON, "lint") & check(TYPESCRIPT, "lint") & check(AMQP, "lint") & check(KUBERNETES, "lint")
 }
 
 /// Needs [`build`].
 pub fn test() -> bool {
-    check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test")
+    check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test") & check(AMQP, "test")
 }
 
 pub fn full() -> bool {
     let crates = || step("client crates", || cargo(&format!("package --allow-dirty {CRATES}"), &[]));
-    build() && check(CONFORMANCE, "full") & check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
+    let suites = || check(CONFORMANCE, "full") & check(AMQP, "full") & check(KUBERNETES, "test");
+    build() && suites() & check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
 }
 
 /// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.

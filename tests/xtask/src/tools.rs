@@ -3,10 +3,11 @@
 use crate::run::{cargo, command, run, succeeds};
 
 /// A Debian package, and a shell test for it.
-const PACKAGES: [(&str, &str); 8] = [
+const PACKAGES: [(&str, &str); 9] = [
     ("bubblewrap", "command -v bwrap"),
     ("chromium", "command -v chromium"),
     ("curl", "command -v curl"),
+    ("default-jdk-headless", "command -v javac"),
     ("g++", "command -v c++"),
     ("iproute2", "command -v ip"),
     ("npm", "command -v npm"),

@@ -3,7 +3,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 40] = [
+const LAYERS: [&str; 41] = [
     "random",
     "error",
     "codec",
@@ -32,6 +32,7 @@ const LAYERS: [&str; 40] = [
     "subscriptions",
     "reader",
     "queues",
+    "topology",
     "producer",
     "consumer",
     "transaction",
