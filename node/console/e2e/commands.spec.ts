@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import type { Page } from '@playwright/test';
 import { binary } from './support/cluster';
-import { button, dialog, expect, field, row, test } from './support/test';
+import { button, dialog, expect, field, link, row, submit, test } from './support/test';
 
 const AWKWARD = `-it's "$(echo x)" \`echo y\` \\n; * ! я`;
 
@@ -94,4 +94,51 @@ test('actions on messages, keys and schedules work from a shell', async ({ page,
   await open('api?contains=GET /v1/cluster');
   await page.locator('summary').click();
   expect(JSON.parse(await runShown(page, 'curl')).members).toHaveLength(3);
+});
+
+test('any queue name works in forms, links and commands', async ({ page, api, open }) => {
+  const name = `${AWKWARD} a/../b:1  %2F 5% #?&+ [1-2] <b>${'x'.repeat(150)}`;
+  const segment = encodeURIComponent(name);
+  await page.setViewportSize({ width: 390, height: 800 });
+  await open('queues?create=1');
+  await field(dialog(page), 'Name').fill('..');
+  await expect(page.locator('input:invalid')).toHaveCount(1);
+  await page.getByText('More settings').click();
+  await field(page, 'Priorities').check();
+  await submit(page, 'Create', { Name: name });
+  await expect(page.getByRole('heading', { level: 1 })).toHaveText(name);
+
+  await link(page.locator('main'), 'Publish').click();
+  await field(page, 'Body').fill('hello');
+  await field(page, 'Priority').fill('128');
+  await expect(page.locator('input:invalid')).toHaveCount(1);
+  await field(page, 'Priority').fill('127');
+  await expect(page.locator('input:invalid')).toHaveCount(0);
+  await runShown(page, 'CLI');
+  await runShown(page, 'curl');
+  await api.park(segment, 'declined');
+
+  await open('');
+  await link(page, name).click();
+  await button(page, 'Redrive all').click();
+  await runShown(page);
+  await expect.poll(() => api.stats(segment)).toMatchObject({ ready: 2 });
+  await open(`queues/${segment}/messages?message=2`);
+  await page.locator('a[href*="like="]').click();
+  await expect(field(page, 'Priority')).toHaveValue('127');
+  await expect(field(page, 'Queue')).toHaveValue(name);
+
+  await open('queues');
+  await link(page, name).click();
+  for (const view of ['live', 'parked', 'delayed', 'consumers', 'options', 'settings']) {
+    await page.locator(`main nav.line a[href*="/${view}?"]`).click();
+    await expect(page.locator(`nav.line [aria-current][href*="/${view}?"]`)).toBeVisible();
+    await expect(page.locator('[aria-busy]')).toHaveCount(0);
+  }
+  await button(page, 'Delete queue').click();
+  await dialog(page).getByRole('textbox').fill(name);
+  for (const box of await page.locator('html, dialog').all())
+    expect(await box.evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
+  await submit(page, 'Delete queue');
+  expect((await api.get('queues')).queues).toEqual([]);
 });

@@ -15,6 +15,8 @@ const SCREENS = {
   'queues/orders/parked': 'shipped',
   'queues/orders/delayed': 'reminder',
   'queues/orders/settings': '64KiB',
+  'queues/orders/options': '–',
+  exchanges: 'amq.topic',
   'publish?queue=orders': 'quorate publish',
   schedules: 'nightly',
   consumers: 'worker-1',

@@ -1,4 +1,4 @@
-import { spawn, type ChildProcess } from 'node:child_process';
+import { execFileSync, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer, type AddressInfo } from 'node:net';
@@ -58,6 +58,12 @@ export class Cluster {
     };
     const flags = Object.entries(options).map(([option, value]) => `--${option}=${value}`);
     this.processes.set(name, spawn(binary(), ['serve', ...flags], { stdio: ['ignore', 'ignore', 'inherit'] }));
+  }
+
+  /** For what the HTTP API cannot set up. */
+  cli(namespace: string, ...args: string[]) {
+    const env = { QUORATE_ENDPOINT: `http://${this.address('n1', 'client')}`, QUORATE_NAMESPACE: namespace };
+    execFileSync(binary(), args, { env });
   }
 
   async kill(name: string) {

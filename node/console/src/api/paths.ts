@@ -2,6 +2,7 @@ import { path, type Params } from '../lib/query';
 import { route } from '../state/route.svelte';
 import type { Source } from './types';
 
+export const exchangePath = (exchange: string) => path`exchanges/${exchange}`;
 export const queuePath = (queue: string) => path`queues/${queue}`;
 export const subPath = ({ queue, sub }: Source) => path`queues/${queue}/subscriptions/${sub}`;
 export const messagePath = (queue: string, position: number | string) => path`queues/${queue}/messages/${position}`;

@@ -2,7 +2,7 @@ import type { Bytes } from '../lib/bytes';
 import type { Params } from '../lib/query';
 import { send, sendForBytes, urlOf, type Call } from './client';
 import type { OpenApi } from './openapi';
-import { messagePath, queuePath, scoped, subPath } from './paths';
+import { exchangePath, messagePath, queuePath, scoped, subPath } from './paths';
 import type { Schemas, Source } from './types';
 
 /** Something to load. Queries with the same id load the same thing. */
@@ -49,6 +49,9 @@ export const openApi = () => query<OpenApi>({ path: 'openapi.json' });
 export const overview = () => get<'Overview'>(scoped('overview'));
 export const queues = (params: Params) => get<'Queues'>(scoped('queues', params));
 export const queue = (name: string) => get<'Queue'>(scoped(queuePath(name)));
+export const queueOptions = (name: string) => get<'QueueOptions'>(scoped(`${queuePath(name)}/options`));
+export const exchanges = (after?: string) => get<'Exchanges'>(scoped('exchanges', { after }));
+export const bindings = (exchange: string) => get<'Bindings'>(scoped(`${exchangePath(exchange)}/bindings`));
 export const explain = (source: Source) => get<'Explanation'>(scoped(`${subPath(source)}/explain`));
 export const schedules = (after?: string) => get<'Schedules'>(scoped('schedules', { after }));
 export const producers = (after?: string) => get<'Producers'>(scoped('producers', { after }));

@@ -39,6 +39,9 @@
   label {
     font-size: 13px;
     font-weight: 550;
+    /* It may hold a name to copy, with all of its spaces. */
+    white-space: pre-wrap;
+    overflow-wrap: anywhere;
   }
   small {
     font-size: 12px;

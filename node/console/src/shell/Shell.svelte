@@ -3,6 +3,7 @@
   import * as reads from '../api/reads';
   import Page from '../components/Page.svelte';
   import { t } from '../i18n';
+  import ExchangeScreen from '../screens/exchanges/ExchangeScreen.svelte';
   import QueueScreen from '../screens/queue/QueueScreen.svelte';
   import { poll } from '../state/poll.svelte';
   import { link, route } from '../state/route.svelte';
@@ -20,8 +21,8 @@
 
   const id = $derived(route.segments[0] || 'overview');
   const screen = $derived(SCREENS.find((it) => it.id === id));
-  const queue = $derived(id === 'queues' ? route.segments[1] : undefined);
-  const place = $derived([route.namespace, id, queue].join('/'));
+  const name = $derived(route.segments[1]);
+  const place = $derived([route.namespace, id, name].join('/'));
 
   let main: HTMLElement;
   let showsHelp = $state(false);
@@ -41,8 +42,10 @@
   <main bind:this={main} class="stack" tabindex="-1">
     <Connection />
     {#key place}
-      {#if queue}
-        <QueueScreen name={queue} />
+      {#if name && id === 'queues'}
+        <QueueScreen {name} />
+      {:else if name && id === 'exchanges'}
+        <ExchangeScreen {name} />
       {:else if screen}
         <screen.view />
       {:else}

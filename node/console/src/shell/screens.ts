@@ -4,6 +4,7 @@ import ApiReference from '../screens/api/ApiReference.svelte';
 import Audit from '../screens/Audit.svelte';
 import Cluster from '../screens/Cluster.svelte';
 import Consumers from '../screens/consumers/Consumers.svelte';
+import Exchanges from '../screens/exchanges/Exchanges.svelte';
 import Kv from '../screens/kv/Kv.svelte';
 import Overview from '../screens/overview/Overview.svelte';
 import Publish from '../screens/publish/Publish.svelte';
@@ -15,6 +16,7 @@ import Users from '../screens/users/Users.svelte';
 export const SCREENS = [
   { id: 'overview', letter: 'o', view: Overview },
   { id: 'queues', letter: 'q', view: Queues },
+  { id: 'exchanges', letter: 'e', view: Exchanges },
   { id: 'publish', letter: 'p', view: Publish },
   { id: 'schedules', letter: 's', view: Schedules },
   { id: 'consumers', letter: 'n', view: Consumers },

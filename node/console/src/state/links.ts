@@ -1,4 +1,4 @@
-import { queuePath, unlessDefault } from '../api/paths';
+import { exchangePath, queuePath, unlessDefault } from '../api/paths';
 import type { Source } from '../api/types';
 import { keyOf, type Keyed } from '../lib/keys';
 import type { Params } from '../lib/query';
@@ -9,3 +9,5 @@ export const queueLink = ({ queue, sub }: { queue: string; sub?: string }, view 
   link(queuePath(queue) + (view && `/${view}`), { sub: sub && unlessDefault(sub), ...params });
 
 export const keyLink = (source: Source, keyed: Keyed) => queueLink(source, 'key', keyOf(keyed));
+
+export const exchangeLink = (exchange: string) => link(exchangePath(exchange));

@@ -61,6 +61,7 @@ export const common = {
   'nav.cluster': 'Cluster',
   'nav.consumers': 'Consumers',
   'nav.dark': 'Dark',
+  'nav.exchanges': 'Exchanges',
   'nav.kv': 'Key-value store',
   'nav.language': 'Language',
   'nav.light': 'Light',

@@ -1,6 +1,7 @@
 import { admin } from './admin';
 import { common } from './common';
+import { exchanges } from './exchanges';
 import { messages } from './messages';
 import { queues } from './queues';
 
-export const en = { ...common, ...queues, ...messages, ...admin };
+export const en = { ...common, ...queues, ...exchanges, ...messages, ...admin };

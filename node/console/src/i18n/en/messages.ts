@@ -70,7 +70,7 @@ export const messages = {
   'publish.header': 'Header',
   'publish.idHint': 'For deduplication',
   'publish.lead': 'A message is confirmed once a majority of the cluster has it on disk.',
-  'publish.priorityHint': '0 to 9; 9 goes first',
+  'publish.priorityHint': '0 to 127; 127 goes first',
   'publish.stored': 'Stored:',
   'publish.verb': 'Publish',
   'schedules.create': 'Create schedule',

@@ -79,6 +79,7 @@ export const queues = {
   'settings.queue': 'Queue {name}',
   'settings.routesHint': 'Such as orders.> refunds.*',
   'settings.sizeHint': 'Such as 64KiB or 10GiB',
+  'settings.queueNameHint': 'Up to 240 bytes, without a space at either end; not “.”, “..” or “$exchanges”',
   'settings.sub': 'Subscription {name}',
   'settings.title': 'Settings',
   'stat.in': 'In/s',

@@ -63,6 +63,7 @@ export const common: typeof english = {
   'nav.cluster': 'Кластер',
   'nav.consumers': 'Потребители',
   'nav.dark': 'Тёмная',
+  'nav.exchanges': 'Обменники',
   'nav.kv': 'Хранилище KV',
   'nav.language': 'Язык',
   'nav.light': 'Светлая',

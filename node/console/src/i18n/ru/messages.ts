@@ -72,7 +72,7 @@ export const messages: typeof english = {
   'publish.header': 'Заголовок',
   'publish.idHint': 'Для защиты от дубликатов',
   'publish.lead': 'Сообщение подтверждается, когда оно записано на диск большинством узлов.',
-  'publish.priorityHint': 'От 0 до 9; 9 — высший',
+  'publish.priorityHint': 'От 0 до 127; 127 — высший',
   'publish.stored': 'Сохранено:',
   'publish.verb': 'Опубликовать',
   'schedules.create': 'Создать расписание',

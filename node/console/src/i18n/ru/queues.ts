@@ -83,6 +83,7 @@ export const queues: typeof english = {
   'settings.queue': 'Очередь {name}',
   'settings.routesHint': 'Например, orders.> refunds.*',
   'settings.sizeHint': 'Например, 64KiB или 10GiB',
+  'settings.queueNameHint': 'До 240 байт, без пробелов по краям; кроме «.», «..» и «$exchanges»',
   'settings.sub': 'Подписка {name}',
   'settings.title': 'Настройки',
   'stat.in': 'Вход/с',

@@ -36,7 +36,7 @@
         <td class="strong"><span class="clip">{visible(it.name) || '–'}</span></td>
         <td>
           <a href={queueLink({ queue: it.queue, sub: it.subscription }, 'messages', { state: 'leased' })}>
-            {it.queue} / {it.subscription}
+            {visible(it.queue)} / {it.subscription}
           </a>
         </td>
         <td>

@@ -3,6 +3,7 @@
   import Table from '../../components/Table.svelte';
   import { t } from '../../i18n';
   import { age } from '../../i18n/format';
+  import { visible } from '../../lib/visible';
   import { queueLink } from '../../state/links';
 
   let { cases, total }: { cases: Schemas['Attention'][]; total: number } = $props();
@@ -24,7 +25,9 @@
 >
   {#snippet cells({ queue, subscription, trouble, stats })}
     {const href = $derived(queueLink({ queue, sub: subscription }))}
-    <td><a class="strong" {href}>{queue}{subscription === 'default' ? '' : ` / ${subscription}`}</a></td>
+    <td class="wrap">
+      <a class="strong" {href}>{visible(queue)}{subscription === 'default' ? '' : ` / ${subscription}`}</a>
+    </td>
     <td><span class={['badge', trouble === 'parked' ? 'bad' : 'warn']}>{t(`trouble.${trouble}`)}</span></td>
     <td>{t(`trouble.${trouble}.text`, stats)}</td>
     <td class="numeric">{age(stats.oldest_age_ms)}</td>

@@ -12,7 +12,9 @@
   const like = $derived(route.params.like);
 
   function original(id: string) {
-    const [queue = '', position = ''] = id.split('/');
+    // The queue's name may have slashes too.
+    const slash = id.lastIndexOf('/');
+    const [queue, position] = [id.slice(0, slash), id.slice(slash + 1)];
     const load = async (signal?: AbortSignal) =>
       formLike(await reads.message(queue, position).load(signal), await reads.body(queue, position).load(signal));
     return { id, load };

@@ -88,7 +88,12 @@
       <DurationField label={t('publish.delay')} bind:value={form.delay} />
       <DurationField label={t('setting.ttl_ms')} bind:value={form.ttl} />
       <Field label={t('message.id')} hint={t('publish.idHint')} bind:value={form.id} />
-      <Field label={t('message.priority')} hint={t('publish.priorityHint')} pattern="\d" bind:value={form.priority} />
+      <Field
+        label={t('message.priority')}
+        hint={t('publish.priorityHint')}
+        pattern="\d\d?|1[01]\d|12[0-7]"
+        bind:value={form.priority}
+      />
     </div>
     <Problem error={task.error} />
     <div class="row">

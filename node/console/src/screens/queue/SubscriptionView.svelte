@@ -13,6 +13,7 @@
   import Messages from '../messages/Messages.svelte';
   import Parked from '../messages/Parked.svelte';
   import Settings from '../settings/Settings.svelte';
+  import Options from './Options.svelte';
   import WhyBar from './WhyBar.svelte';
 
   let { queue, sub, view }: { queue: Queue; sub: Subscription; view: string } = $props();
@@ -28,6 +29,7 @@
       { id: 'parked', label: t('parked.title'), count: stats.parked, tone: 'bad' },
       { id: 'delayed', label: t('delayed.title'), count: stats.delayed },
       { id: 'consumers', label: t('nav.consumers'), count: stats.consumers },
+      { id: 'options', label: t('options.tab') },
       { id: 'settings', label: t('settings.title') },
     ].map((tab) => ({ ...tab, href: queueLink(source, tab.id) })),
   );
@@ -51,6 +53,8 @@
   <Delayed {source} />
 {:else if view === 'consumers'}
   <ConsumerTable {source} />
+{:else if view === 'options'}
+  <Options queue={queue.name} />
 {:else if view === 'settings'}
   <Settings {queue} {sub} />
 {:else}

@@ -9,6 +9,7 @@
   import Table, { type Column } from '../../components/Table.svelte';
   import { t } from '../../i18n';
   import { age, bytes } from '../../i18n/format';
+  import { visible } from '../../lib/visible';
   import { queueLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import { linkHere, route, setParams } from '../../state/route.svelte';
@@ -56,8 +57,8 @@
         empty={contains ? undefined : t('overview.welcome')}
       >
         {#snippet cells({ name, order, paused, subscriptions, stats })}
-          <td>
-            <a class="strong" href={queueLink({ queue: name })}>{name}</a>
+          <td class="wrap">
+            <a class="strong" href={queueLink({ queue: name })}>{visible(name)}</a>
             {#if subscriptions > 1}<span class="badge neutral">{t('queues.subs', { n: subscriptions })}</span>{/if}
             {#if paused > 0}<span class="badge warn">{t('trouble.paused')}</span>{/if}
           </td>

@@ -52,7 +52,7 @@
       >
         {#snippet cells(it)}
           <td class="strong">{visible(it.name)}</td>
-          <td><a href={queueLink(it)}>{it.queue}</a></td>
+          <td class="wrap"><a href={queueLink(it)}>{visible(it.queue)}</a></td>
           <td><code>{visible(it.cron)}</code> <span class="muted">{visible(it.time_zone) || 'UTC'}</span></td>
           <td>
             {#if it.problem}<span class="bad toned" lang="en">{visible(it.problem)}</span>{:else}<Time

@@ -1,12 +1,13 @@
 <script lang="ts">
   import { putQueue } from '../../api/commands/queues';
   import ActionDialog from '../../components/ActionDialog.svelte';
+  import Field from '../../components/Field.svelte';
   import { t } from '../../i18n';
+  import { isQueueName } from '../../lib/names';
   import { queueLink } from '../../state/links';
   import { go } from '../../state/route.svelte';
   import { applyDraft, cliOptions, draftOf } from './draft';
   import { DELIVERY, ESSENTIAL, STORAGE } from './fields';
-  import NameField from './NameField.svelte';
   import SettingFields from './SettingFields.svelte';
 
   let { onclose }: { onclose: () => void } = $props();
@@ -19,6 +20,9 @@
   const command = $derived(
     putQueue(name, applyDraft(FIELDS, DEFAULTS, draft), cliOptions(FIELDS, DEFAULTS, draft, true)),
   );
+
+  const checkName = (input: HTMLInputElement) =>
+    input.setCustomValidity(isQueueName(name) ? '' : t('settings.queueNameHint'));
 </script>
 
 <ActionDialog
@@ -29,7 +33,7 @@
   ondone={() => go(queueLink({ queue: name }))}
   {onclose}
 >
-  <NameField bind:value={name} />
+  <Field label={t('common.name')} hint={t('settings.queueNameHint')} required bind:value={name} {@attach checkName} />
   <SettingFields fields={FIELDS.slice(0, ESSENTIAL)} bind:draft />
   <details>
     <summary>{t('settings.more')}</summary>

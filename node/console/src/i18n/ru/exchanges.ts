@@ -1,0 +1,25 @@
+import type { exchanges as english } from '../en/exchanges';
+
+export const exchanges: typeof english = {
+  'bindings.any': 'Любой из:',
+  'bindings.cut': 'Привязок может быть больше; все их выводит quorate exchange show.',
+  'bindings.empty': 'Привязок нет.',
+  'bindings.key': 'Ключ маршрутизации',
+  'bindings.source': 'Обменник',
+  'bindings.target': 'Получатель',
+  'bindings.title': 'Привязки',
+  'exchanges.alternate': 'Запасной обменник',
+  'exchanges.autoDelete': 'автоудаление',
+  'exchanges.internal': 'внутренний',
+  'exchanges.kind': 'Тип',
+  'exchanges.lead': 'Обменник направляет каждое сообщение в очереди с подходящими привязками.',
+  'exchanges.one': 'обменник',
+  'options.autoDelete': 'Удалить с уходом последнего потребителя',
+  'options.deadLetter': 'Обменник для необработанных сообщений',
+  'options.deadLetterKey': 'Их ключ маршрутизации',
+  'options.defaultExchange': 'по умолчанию: ключ маршрутизации — имя очереди',
+  'options.expires': 'Удалить после простоя',
+  'options.labels': 'Метки',
+  'options.tab': 'Привязки и параметры',
+  'options.title': 'Параметры, заданные при создании',
+};
