@@ -33,12 +33,12 @@ def spawned(command: Sequence[str | Path], cwd: Path, /, **variables: str) -> It
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def run(command: Sequence[str | Path], cwd: Path, /, **variables: str) -> str:
-    """Shows and returns the output of a command that must succeed."""
+def run(command: Sequence[str | Path], cwd: Path, check: bool = True, /, **variables: str) -> str:
+    """Shows and returns the output of a command. With `check`, it must succeed."""
     lines = []
     with spawned(command, cwd, **variables) as process:
         for line in process.stdout or ():
             print(line, end="", flush=True)
             lines.append(line)
-        assert process.wait() == 0, f"{command[0]} failed"
+        assert process.wait() == 0 or not check, f"{command[0]} failed"
     return "".join(lines)

@@ -38,8 +38,8 @@ pub const PREFETCH_BYTES: u64 = 32 << 20;
 pub const NO_ACK_PREFETCH: u32 = 1024;
 /// Longest header value that bindings, filters and native consumers see, in bytes.
 pub const MIRRORED_BYTES_MAX: usize = 256;
-/// Clients of closed connections that are kept for the next login with the same credentials.
-pub const IDLE_CLIENTS_MAX: usize = 64;
+/// Publishing clients that are kept for the next login with the same credentials.
+pub const PUBLISHERS_MAX: usize = 64;
 /// From a connection's start to `connection.open-ok`.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a closing connection waits for the client to read and answer.

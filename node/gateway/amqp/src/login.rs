@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientBuilder, Error, Reason};
+use quorate_client::{Client, ClientBuilder, Reason};
 
 use crate::exception::{ACCESS_REFUSED, Exception, Result};
-use crate::limits::{CLUSTER_TIMEOUT, IDLE_CLIENTS_MAX};
+use crate::limits::{CLUSTER_TIMEOUT, PUBLISHERS_MAX};
 use crate::wire::table;
 
 #[derive(Clone, PartialEq)]
@@ -47,18 +47,18 @@ pub(crate) fn refused() -> Exception {
 
 pub(crate) struct Logins {
     builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
-    /// A program that connects for each message would otherwise open a producer session each time.
-    idle: Mutex<VecDeque<(Credentials, Client)>>,
+    /// The most recently used first.
+    publishers: Mutex<VecDeque<(Credentials, Client)>>,
 }
 
 impl Logins {
     pub(crate) fn new(builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>) -> Self {
-        Self { builder, idle: Mutex::default() }
+        Self { builder, publishers: Mutex::default() }
     }
 
     /// A client, and its user unless the cluster has no users.
     pub(crate) async fn authenticate(&self, credentials: &Credentials) -> Result<(Client, Option<String>)> {
-        let client = self.client(credentials).map_err(|_| refused())?;
+        let client = self.builder(credentials).build().map_err(|_| refused())?;
         match client.users().who_am_i().await {
             Ok(me) => Ok((client, me.map(|(user, _)| user.name))),
             Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(refused()),
@@ -66,21 +66,24 @@ impl Logins {
         }
     }
 
-    fn client(&self, credentials: &Credentials) -> std::result::Result<Client, Error> {
-        let mut idle = self.idle.lock();
-        if let Some((_, client)) =
-            idle.iter().position(|(known, _)| known == credentials).and_then(|at| idle.remove(at))
-        {
-            return Ok(client);
-        }
+    fn builder(&self, credentials: &Credentials) -> ClientBuilder {
         let (Credentials { user, secret }, builder) =
             (credentials, (self.builder)().timeout(CLUSTER_TIMEOUT));
-        if credentials.is_token() { builder.token(secret) } else { builder.password(user, secret) }.build()
+        if credentials.is_token() { builder.token(secret) } else { builder.password(user, secret) }
     }
 
-    pub(crate) fn keep(&self, credentials: Credentials, client: Client) {
-        let mut idle = self.idle.lock();
-        idle.push_front((credentials, client));
-        idle.truncate(IDLE_CLIENTS_MAX);
+    /// The client that commits for all connections with these credentials. With its one session, a new
+    /// connection costs no log entry, and its first message is not overtaken while a session opens.
+    pub(crate) fn publisher(&self, credentials: &Credentials, namespace: &str) -> Result<Client> {
+        let mut all = self.publishers.lock();
+        let at =
+            all.iter().position(|(known, client)| known == credentials && client.namespace() == namespace);
+        let client = match at.and_then(|at| all.remove(at)) {
+            Some((_, client)) => client,
+            None => self.builder(credentials).namespace(namespace).build().map_err(|_| refused())?,
+        };
+        all.push_front((credentials.clone(), client.clone()));
+        all.truncate(PUBLISHERS_MAX);
+        Ok(client)
     }
 }

@@ -22,10 +22,6 @@ use crate::shared::{Shared, Ticket};
 /// How often a blocked channel tries again.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
 
-/// While no more than this many messages wait, a batch is for one exchange. Consumers then see the order
-/// across queues, as they mostly do on RabbitMQ: Celery expects a revocation to arrive before its task.
-const FEW: usize = 4;
-
 pub(super) struct Outgoing {
     pub(super) message: Published,
     /// The channel's queue for direct reply-to.
@@ -114,8 +110,6 @@ impl Publisher {
         let fits = |one: &&Outgoing| {
             bytes += one.message.bytes();
             bytes <= BATCH_BYTES
-                && (self.waiting.len() > FEW
-                    || one.message.method.exchange == self.waiting[0].message.method.exchange)
         };
         let count = self.waiting.iter().take(self.batch_max).take_while(fits).count().max(1);
         self.waiting.drain(..count).collect()
@@ -156,7 +150,8 @@ pub(super) async fn commit(
 ) -> Stored {
     let mut blocked = None;
     loop {
-        let mut transaction = more(shared.vhost.client.transaction());
+        let empty = shared.publisher.lock().transaction();
+        let mut transaction = more(empty);
         for Outgoing { message, replies, .. } in batch {
             let (converted, content_type) = message
                 .convert(&shared.user, replies.as_deref())

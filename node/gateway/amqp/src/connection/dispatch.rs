@@ -84,10 +84,9 @@ impl Dispatcher {
     }
 
     /// Waits for the channels to process their requests and to requeue what is unacknowledged.
-    pub(super) async fn finish(mut self) -> Credentials {
+    pub(super) async fn finish(mut self) {
         self.channels.clear();
         while self.tasks.join_next().await.is_some() {}
-        self.credentials
     }
 
     async fn of_connection(&mut self, method: connection::AMQPMethod, logins: &Logins) -> Result {
@@ -103,7 +102,8 @@ impl Dispatcher {
             }
             _ => return Err(NOT_ALLOWED.with("the new secret was refused").during((10, 70))),
         }
-        self.credentials = credentials;
+        *self.shared.publisher.lock() =
+            logins.publisher(&credentials, &self.shared.vhost.client.namespace())?;
         self.answer(0, &method!(Connection, connection::UpdateSecretOk {}))
     }
 

@@ -66,10 +66,17 @@ pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>)
     let Some(AMQPMethod::Open(open)) = next(reader).await? else { return Err(expected("open")) };
     let name = String::from(open.virtual_host);
     let client = enter(client, &name, &user).await.map_err(|why| why.during((10, 40)))?;
+    let publisher = host.logins.publisher(&credentials, namespace_of(&name))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
     let vhost = Vhost { name, client, policies: Arc::clone(&host.policies) };
-    let shared =
-        Shared::new(user, vhost, started.client_properties, Arc::clone(outbox), Arc::clone(&host.random));
+    let shared = Shared::new(
+        user,
+        vhost,
+        publisher,
+        started.client_properties,
+        Arc::clone(outbox),
+        Arc::clone(&host.random),
+    );
     Ok(Opened { shared, credentials, channel_max })
 }
 
@@ -121,7 +128,7 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
 
 async fn enter(client: Client, vhost: &str, user: &str) -> Result<Client, Exception> {
     let namespace = namespace_of(vhost);
-    let client = if client.namespace() == namespace { client } else { client.in_namespace(namespace) };
+    let client = client.in_namespace(namespace);
     let Err(error) = client.namespaces().show(namespace).await else { return Ok(client) };
     Err(match error.reason() {
         Some(Reason::UnknownNamespace | Reason::Invalid) => {

@@ -63,9 +63,8 @@ async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End
     };
     // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.
     shared.closing.cancel();
-    let credentials = dispatcher.finish().await;
+    dispatcher.finish().await;
     exclusive::delete(&shared).await;
-    host.logins.keep(credentials, shared.vhost.client.clone());
     shared.failure.get().cloned().map_or(end, End::Failed)
 }
 

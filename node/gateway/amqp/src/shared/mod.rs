@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use amq_protocol::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
-use quorate_client::{DeclaredQueue, Random};
+use quorate_client::{Client, DeclaredQueue, Random};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) id: String,
     pub(crate) user: String,
     pub(crate) vhost: Vhost,
+    /// See [`crate::login::Logins::publisher`].
+    pub(crate) publisher: Mutex<Client>,
     /// The client's properties.
     pub(crate) peer: FieldTable,
     pub(crate) outbox: Arc<Outbox>,
@@ -48,6 +50,7 @@ impl Shared {
     pub(crate) fn new(
         user: String,
         vhost: Vhost,
+        publisher: Client,
         peer: FieldTable,
         outbox: Arc<Outbox>,
         random: Arc<dyn Random>,
@@ -56,6 +59,7 @@ impl Shared {
             id: format!("{:016x}", random.next_u64()),
             user,
             vhost,
+            publisher: Mutex::new(publisher),
             peer,
             outbox,
             exclusive: Mutex::default(),
