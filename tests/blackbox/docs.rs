@@ -44,6 +44,7 @@ const BEGINNINGS: [&str; 10] = [
 const BY_HAND: [(&str, &str); 9] = [
     ("bench/workflow.sh", "bench/workflow.sh"),
     ("bench/clients/run.sh", "bench/clients/run.sh"),
+    ("bench/amqp.sh", "bench/amqp.sh"),
     ("bench/http.sh", "bench/http.sh"),
     ("curl http://127.0.0.1:7402/readyz", "tests/blackbox/leadership.rs"),
     ("bench/compare.sh", "bench/compare.sh"),

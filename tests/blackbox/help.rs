@@ -117,6 +117,8 @@ impl Stage {
         }
         let lines = "{\"customer\":\"anna\",\"id\":\"o-1\"}\n{\"customer\":\"bert\",\"id\":\"o-2\"}\n";
         fs::write(dir.join("orders.jsonl"), lines).expect("a file of orders");
+        fs::write(dir.join("definitions.json"), r#"{"queues":[{"name":"mail","durable":true}]}"#)
+            .expect("a file");
         fs::write(dir.join("quorate.toml"), "name = \"n1\"\nheartbeat = \"50ms\"\n")
             .expect("a file of settings");
         let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());

@@ -229,7 +229,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         &["requires max_attempts", "correct --on-exhausted"],
     ),
     (&["queue", "create", "x", "--route", ""], 1, &["such as orders.*.created", "correct --route"]),
-    (&["queue", "create", "a b"], 1, &["1 to 128 characters", "correct NAME"]),
+    (&["queue", "create", "a "], 1, &["1 to 240 bytes", "correct NAME"]),
     (
         &["queue", "create", "x", "--retain", "for:1s", "--retain", "for:2s"],
         2,

@@ -66,8 +66,8 @@ fn an_unknown_queue_is_named_and_nothing_is_made() {
 fn bad_names_and_settings_are_refused() {
     let cluster = with_one_message();
     let before = everything(&cluster);
-    let long = "x".repeat(129);
-    for name in ["", ".hidden", "with space", "slash/slash", "ümlaut", &long] {
+    let long = "x".repeat(241);
+    for name in ["", "..", " space", "two\nlines", "$exchanges", &long] {
         cluster.quorate(&["queue", "create", name]).fails(1, &["name", "INVALID", "what to do:"]);
     }
     let bounds = [

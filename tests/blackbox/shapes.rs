@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use quorate_client::{Message, REPLY_TO};
 
-use self::shape::{STAT, Shape};
+use self::shape::{BINDING, STAT, Shape};
 use crate::harness::{Cluster, Command, QUORATE, pages_with, runtime, s};
 use crate::scene;
 
@@ -45,7 +45,7 @@ type Pinned = (&'static str, String, &'static [&'static str]);
 fn verbs() -> Vec<Pinned> {
     // From the first user on only its token is let in, so they come last.
     let before = [of_queues(), of_subscriptions(), of_messages(), of_some_messages(), of_the_rest()].concat();
-    [before, of_operations(), of_namespaces(), of_users()].concat()
+    [before, of_operations(), of_exchanges(), of_namespaces(), of_users()].concat()
 }
 
 #[test]
@@ -65,15 +65,15 @@ fn of_queues() -> Vec<Pinned> {
             text(&[SETTINGS, QUEUE, "created:bool"]),
             &[
                 "queue create plain",
-                "queue create newest --retain latest-per-key",
+                "queue create newest --retain latest-per-key --label a=b",
                 "queue create full --order key --max-attempts 3 --max-lag 9 --filter a.> --filter-header a=b --forward exhausted,parked,expired,dropped=plain",
             ],
         ),
         ("queue list", text(&[SETTINGS, QUEUE, "stat?:@stat"]), &["queue list"]),
         (
             "queue show",
-            text(&[SETTINGS, QUEUE, "stat:@stat consumers:number"]),
-            &["queue show orders", "queue show full"],
+            text(&[SETTINGS, QUEUE, "stat:@stat consumers:number options?:@options"]),
+            &["queue show newest", "queue show orders", "queue show full"],
         ),
         ("queue update", "name:text updated:bool".into(), &["queue update orders --ttl 1h"]),
         ("queue purge", "name:text purged:bool".into(), &["queue purge payments"]),
@@ -296,6 +296,19 @@ fn of_operations() -> Vec<Pinned> {
     ]
 }
 
+fn of_exchanges() -> Vec<Pinned> {
+    let exchange = "name:text kind:text auto_delete:bool internal:bool alternate:text|null labels:texts";
+    vec![
+        ("amqp import", "exchanges:number queues:number bindings:number".into(), &["amqp import {dir}/amqp"]),
+        ("exchange create", "name:text".into(), &["exchange create x"]),
+        ("exchange list", exchange.into(), &["exchange list"]),
+        ("exchange bind", "name:text".into(), &["exchange bind x mail"]),
+        ("exchange show", BINDING.into(), &["exchange show x"]),
+        ("exchange unbind", "name:text".into(), &["exchange unbind x mail"]),
+        ("exchange delete", "name:text".into(), &["exchange delete x"]),
+    ]
+}
+
 fn of_namespaces() -> Vec<Pinned> {
     vec![
         ("namespace create", "name:text".into(), &["namespace create shop --max-queues 9"]),
@@ -378,6 +391,7 @@ fn objects_have_the_keys_and_types_that_programs_rely_on() {
     let _held = more(&cluster);
     let (mut wrong, mut token) = (Vec::new(), None::<PathBuf>);
     let dir = cluster.dir().to_str().expect("a path in UTF-8");
+    cluster.file("amqp", r#"{"queues":[{"name":"mail","durable":true}]}"#);
     let pw = cluster.file("pw", "correct horse\n");
     fs::set_permissions(pw, fs::Permissions::from_mode(0o600)).expect("a mode");
     for (verb, shape, commands) in verbs() {

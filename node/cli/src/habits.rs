@@ -18,7 +18,7 @@ const HABITS: &[(&[&str], &str)] = &[
     (&["topic", "topics", "stream", "--topic"], "a topic is a queue here: see `quorate queue`"),
     (&["list_queues", "queues"], "use `quorate queue list`"),
     (
-        &["exchange", "bind", "--exchange", "--routing-key"],
+        &["bind", "--exchange", "--routing-key"],
         "bind a queue with `quorate queue create --route`, then publish to a subject with `quorate route`",
     ),
     (

@@ -46,7 +46,7 @@ fn wrong_usage_is_told_from_right() {
         "quorate publish q a --file b",
         "quorate tls issue app --client --host a",
         "quorate publish q a --delay 5s --at 2026-12-24T18:00:00Z",
-        "quorate publish q a --priority 10",
+        "quorate publish q a --priority 128",
         "quorate publish q a --format whole",
         "quorate read q --follow --to 9",
         "quorate receive q --retry --snooze 5s",

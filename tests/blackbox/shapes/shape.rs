@@ -9,6 +9,10 @@ const FORWARD: &str = "exhausted?:text parked?:text expired?:text dropped?:text"
 const RETAIN: &str = "until_done:bool for_ms:number bytes:number count:number latest_per_key:bool";
 pub(super) const STAT: &str = "length:number ready:number leased:number delayed:number retrying:number parked:number bytes:number \
                     first_position:number last_position:number oldest_age_ms:number consumers:number";
+pub(super) const BINDING: &str =
+    "source:text target:text to_exchange:bool key:text headers:object match_any:bool";
+const OPTIONS: &str = "labels:texts auto_delete:bool expires_ms:number|null dead_letter_exchange:text|null \
+                       dead_letter_routing_key:text|null bindings:list-@binding";
 const FAILURE: &str = "at:time attempt:number reason:text";
 const RANGE: &str = "first:number last:number";
 const QUOTAS: &str = "queues:number subscriptions:number consumers:number bytes:number messages_per_second:number \
@@ -85,6 +89,7 @@ fn is(value: &Value, kind: &str) -> bool {
         "text" => value.is_string(),
         "time" => value.as_str().is_some_and(|text| humantime::parse_rfc3339(text).is_ok()),
         "number" => value.is_number(),
+        "object" => value.is_object(),
         "bool" => value.is_boolean(),
         "texts" => value.as_object().is_some_and(|all| all.values().all(Value::is_string)),
         "@tokens" => is(value, "list-@token"),
@@ -101,6 +106,8 @@ fn nested(name: &str) -> Option<&'static str> {
     Some(match name {
         "forward" => FORWARD,
         "retain" => RETAIN,
+        "binding" => BINDING,
+        "options" => OPTIONS,
         "stat" => STAT,
         "failure" => FAILURE,
         "range" => RANGE,
