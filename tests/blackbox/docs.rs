@@ -41,7 +41,7 @@ const BEGINNINGS: [&str; 10] = [
 ];
 /// These take from half an hour to hours, or other brokers: they are run by hand. What they run has to be
 /// there.
-const BY_HAND: [(&str, &str); 9] = [
+const BY_HAND: [(&str, &str); 10] = [
     ("bench/workflow.sh", "bench/workflow.sh"),
     ("bench/clients/run.sh", "bench/clients/run.sh"),
     ("bench/amqp.sh", "bench/amqp.sh"),
