@@ -151,12 +151,17 @@ impl Facts {
                 op,
                 Op::CreateQueue(_)
                     | Op::DeleteQueue(_)
+                    | Op::DeclareQueue(_)
                     | Op::CreateSub(_)
                     | Op::UpdateSub(_)
                     | Op::DeleteSub(_)
             )
         };
-        if entry.commands.iter().filter_map(|command| command.op.as_ref()).any(changes) {
+        // Queues also end with their lifetime.
+        let has_ended = |(_, last): &(u64, Listing)| last.keys().any(|name| !naive.queues.contains_key(name));
+        if self.listings.last().is_some_and(has_ended)
+            || entry.commands.iter().filter_map(|command| command.op.as_ref()).any(changes)
+        {
             let row = |(name, queue): (&String, &quorate_model::naive::Queue)| {
                 let settings = queue.subs.get("default").map(|sub| sub.settings);
                 (name.clone(), (settings, queue.created_at_ms))
@@ -205,7 +210,7 @@ impl Facts {
             | Op::PutNamespace(_)
             | Op::RecordAudit(_)
             | Op::RaiseVersion(_) => {}
-            // No client of a run asks for these yet.
+            // The replay against the model checks these.
             Op::UpdateQueue(_)
             | Op::Purge(_)
             | Op::CreateSub(_)
@@ -214,7 +219,13 @@ impl Facts {
             | Op::Pause(_)
             | Op::Seek(_)
             | Op::Reschedule(_)
-            | Op::Unpark(_) => {}
+            | Op::Unpark(_)
+            | Op::DeclareQueue(_)
+            | Op::RenewQueue(_)
+            | Op::RemoveQueue(_)
+            | Op::DeclareExchange(_)
+            | Op::RemoveExchange(_)
+            | Op::Bind(_) => {}
         }
     }
 
@@ -340,6 +351,8 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::UnknownNamespace(_) => "UNKNOWN_NAMESPACE",
         Refusal::NamespaceExists(_) => "NAMESPACE_EXISTS",
         Refusal::NamespaceInUse { .. } => "NAMESPACE_IN_USE",
+        Refusal::UnknownExchange(_) => "UNKNOWN_EXCHANGE",
+        Refusal::InUse { .. } => "IN_USE",
         Refusal::QuotaReached { .. } => "QUOTA_REACHED",
         Refusal::UnknownQueue(_) => "UNKNOWN_QUEUE",
         Refusal::UnknownSubscription(_) => "UNKNOWN_SUBSCRIPTION",

@@ -3,6 +3,7 @@
 //! A restore and a recovery lose what was acknowledged, which the checks of a seed's run take for the worst
 //! fault. So drills have a load of their own, whose books know how much may be lost (`books.rs`).
 
+mod amqp;
 mod backups;
 mod books;
 mod clock;
@@ -64,6 +65,8 @@ pub(crate) enum Drill {
     Install,
     /// A replaced producer reconnects, and a buffered message outlives its lease.
     Stale,
+    /// AMQP confirms and transactions, while leaders and the gateway die.
+    Amqp,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -94,6 +97,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Snapshot => snapshot::run(stage),
         Drill::Install => install::run(stage),
         Drill::Stale => stale::run(stage),
+        Drill::Amqp => amqp::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

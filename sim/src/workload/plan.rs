@@ -62,6 +62,8 @@ pub(crate) enum Role {
     Users(UsersPlan),
     Scheduling(SchedulingPlan),
     Copying(CopyingPlan),
+    /// With the bounds of its pauses, in milliseconds.
+    Routing((u64, u64)),
 }
 
 /// See [`Role`].
@@ -240,6 +242,7 @@ impl WorkloadPlan {
         if !actors.iter().any(|actor| matches!(actor.role, Role::Reader(_))) {
             actors.push(some_reader(&mut rng.fork(), hosts.len()));
         }
+        actors.extend(some_routing(&mut rng.fork(), hosts.len()));
         WorkloadPlan { seed, queues, hosts, actors, max_deaths }
     }
 }
@@ -304,6 +307,11 @@ fn some_copying(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
         role: Role::Copying(CopyingPlan { every_ms: spread(rng, 50, 1000) }),
     };
     (0..count).map(actor).collect()
+}
+
+fn some_routing(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
+    let (host, role) = (rng.below(hosts as u64) as usize, Role::Routing(spread(rng, 20, 200)));
+    rng.percent(30).then_some(ActorPlan { host, timeout: Duration::from_secs(5), quiet: None, role })
 }
 
 fn some_quiet(rng: &mut Rng) -> Quiet {
@@ -452,7 +460,8 @@ mod tests {
                     | Role::Crowd(_)
                     | Role::Users(_)
                     | Role::Scheduling(_)
-                    | Role::Copying(_) => {}
+                    | Role::Copying(_)
+                    | Role::Routing(_) => {}
                 }
             }
         }

@@ -141,6 +141,20 @@ impl ClientHost {
         self.connect_to((0..self.nodes).collect(), timeout, Seeded::new(self.rng()), ROOT)
     }
 
+    /// How a gateway on this host reaches all nodes.
+    pub(crate) fn builders(&self) -> impl Fn() -> quorate_client::ClientBuilder + Send + Sync + use<> {
+        let endpoints: Vec<String> = (0..self.nodes).flat_map(|id| self.endpoints(id)).collect();
+        let (reach, host, rng) =
+            (Arc::clone(&self.reach), self.nodes + self.id, parking_lot::Mutex::new(self.rng()));
+        move || {
+            let links = Links { gate: Gate::default(), reach: Arc::clone(&reach), host };
+            Client::builder()
+                .endpoints(endpoints.clone())
+                .connector(links)
+                .random(Seeded::new(rng.lock().fork()))
+        }
+    }
+
     fn connect_to(
         &self,
         known: Vec<usize>,

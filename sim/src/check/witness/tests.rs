@@ -209,6 +209,7 @@ fn day() -> Day {
         credit: 2,
         session_timeout_ms: 0,
         name: String::new(),
+        role: 0,
         credit_bytes: 0,
     };
     let call = Call::Attach { queue: "q".into(), credit: 2, session_timeout_ms: 0 };

@@ -11,6 +11,7 @@ mod everything;
 mod handful;
 mod producer;
 mod reader;
+mod routing;
 mod scheduling;
 mod transacting;
 mod users;
@@ -48,6 +49,7 @@ pub(crate) fn live(
         Role::Crowd(plan) => Box::pin(crowd::run(cx, plan, rng)),
         Role::Users(plan) => Box::pin(users::run(cx, plan, rng)),
         Role::Scheduling(plan) => Box::pin(scheduling::run(cx, plan, rng)),
+        Role::Routing(every_ms) => Box::pin(routing::run(cx, every_ms, rng)),
         Role::Copying(plan) => Box::pin(copying::run(cx, plan, rng)),
     }
 }

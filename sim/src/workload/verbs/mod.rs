@@ -19,6 +19,7 @@ pub(crate) mod release;
 pub(crate) mod reschedule;
 pub(crate) mod retry;
 pub(crate) mod simple;
+pub(crate) mod topology;
 pub(crate) mod transact;
 pub(crate) mod unpark;
 pub(crate) mod update_queue;

@@ -1,0 +1,162 @@
+//! One AMQP client publishes numbers with confirms. Another moves them on in transactions, and rejects some.
+//! Their connections outlive leaders. Each confirmed number arrives once and in order, although the gateway
+//! dies too.
+
+mod peer;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Buf as _;
+use quorate_amqp::wire::frame::Frame;
+use quorate_amqp::wire::protocol::{AMQPClass, basic};
+use quorate_amqp::wire::table::{self, string};
+use quorate_amqp::{Config, Gateway, method};
+
+use super::books::bodies;
+use super::stage::{OPERATOR, Outcome, Stage, ms};
+use crate::disk::Loss;
+use crate::world::Seeded;
+use peer::Peer;
+
+const IN: &str = "amqp in";
+const OUT: &str = "amqp out";
+const DEAD: &str = "amqp dead";
+
+#[derive(Default)]
+struct Progress {
+    sent: Cell<u64>,
+    /// Nothing is published beyond this.
+    goal: Cell<u64>,
+    confirmed: RefCell<BTreeSet<u64>>,
+    moved: Cell<u64>,
+}
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    let progress = Rc::<Progress>::default();
+    let advance = |stage: &mut Stage, ahead: u64| {
+        let wanted = progress.goal.get() + 10;
+        progress.goal.set(wanted + ahead);
+        stage.until("AMQP messages are moved", |_| progress.moved.get() >= wanted)?;
+        let pause = ms(stage.rng.below(40));
+        stage.wait(pause)
+    };
+    for loss in [Loss::Nothing, Loss::Unsynced, Loss::Torn] {
+        start(stage, &progress);
+        advance(stage, 30)?;
+        let leader = stage.leader()?;
+        stage.world.crash(leader, loss);
+        stage.heal()?;
+        advance(stage, 30)?;
+        if loss == Loss::Unsynced {
+            // The gateway dies with publishes that no leader has.
+            let leader = stage.leader()?;
+            stage.world.crash(leader, loss);
+            progress.goal.update(|goal| goal + 10);
+            stage.wait(ms(200))?;
+        }
+        stage.world.kill_client(OPERATOR);
+    }
+    start(stage, &progress);
+    advance(stage, 0)?;
+    stage.world.kill_client(OPERATOR);
+    check(stage, &progress.confirmed.take())
+}
+
+fn start(stage: &mut Stage, progress: &Rc<Progress>) {
+    let (host, books, progress) =
+        (Rc::clone(&stage.world.clients[OPERATOR]), Rc::clone(&stage.books), Rc::clone(progress));
+    stage.assign(OPERATOR, move |_| {
+        let gateway = Gateway::new(Config::default(), Arc::new(Seeded::new(host.rng())), host.builders());
+        let (books, progress) = (Rc::clone(&books), Rc::clone(&progress));
+        async move {
+            let ended =
+                futures::future::try_join(publish(&gateway, &progress), relay(&gateway, &progress)).await;
+            books.broken.replace(ended.err());
+        }
+    });
+}
+
+async fn connect(gateway: &Gateway) -> Outcome<Peer> {
+    let mut peer = Peer::open(gateway).await?;
+    let ordered = [
+        ("x-quorate-order", "total"),
+        ("x-dead-letter-exchange", "amq.topic"),
+        ("x-dead-letter-routing-key", DEAD),
+    ];
+    for (name, arguments) in [(IN, &ordered[..]), (OUT, &[]), (DEAD, &[])] {
+        let arguments = table::of(arguments.iter().map(|(name, value)| (*name, string(value))));
+        peer.call(&method!(Queue, queue::Declare { queue: name.into(), arguments, ..Default::default() }))
+            .await?;
+        let [queue, exchange, routing_key] = [name, "amq.topic", name].map(Into::into);
+        peer.call(&method!(Queue, queue::Bind { queue, exchange, routing_key, ..Default::default() }))
+            .await?;
+    }
+    Ok(peer)
+}
+
+async fn publish(gateway: &Gateway, progress: &Progress) -> Outcome {
+    let mut peer = connect(gateway).await?;
+    peer.call(&method!(Confirm, confirm::Select { nowait: false })).await?;
+    let (before, mut answered) = (progress.sent.get(), progress.sent.get());
+    loop {
+        while progress.sent.get() < progress.goal.get().min(answered + 2) {
+            progress.sent.update(|sent| sent + 1);
+            peer.publish(IN, progress.sent.get());
+        }
+        let Ok(frame) = tokio::time::timeout(ms(20), peer.next()).await else { continue };
+        let Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Ack(ack)), _) = frame? else {
+            return Err("a publish was not confirmed".into());
+        };
+        progress.confirmed.borrow_mut().extend(answered + 1..=before + ack.delivery_tag);
+        answered = before + ack.delivery_tag;
+    }
+}
+
+fn destination(number: u64) -> &'static str {
+    if number.is_multiple_of(7) { DEAD } else { OUT }
+}
+
+async fn relay(gateway: &Gateway, progress: &Progress) -> Outcome {
+    let mut peer = connect(gateway).await?;
+    peer.call(&method!(Basic, basic::Qos { prefetch_count: 4, global: false })).await?;
+    peer.call(&method!(Tx, tx::Select {})).await?;
+    peer.call(&method!(Basic, basic::Consume { queue: IN.into(), ..Default::default() })).await?;
+    let (mut delivery_tag, mut committing) = (0, Vec::new());
+    loop {
+        match peer.next().await? {
+            Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Deliver(it)), _) => {
+                delivery_tag = it.delivery_tag
+            }
+            Frame::Method(AMQPClass::Tx(_), _) => progress.moved.set(committing.remove(0)),
+            Frame::Body(mut body) => {
+                let number = body.get_u64();
+                if destination(number) == OUT {
+                    peer.publish(OUT, number);
+                    peer.send(&method!(Basic, basic::Ack { delivery_tag, multiple: false }));
+                } else {
+                    peer.send(&method!(Basic, basic::Reject { delivery_tag, requeue: false }));
+                }
+                peer.send(&method!(Tx, tx::Commit {}));
+                committing.push(number);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn check(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
+    for queue in [OUT, DEAD] {
+        let stored = stage.ask("read a queue", move |client| async move { bodies(&client, queue).await })?;
+        let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
+        let expected: Vec<&u64> = confirmed.iter().filter(|number| destination(**number) == queue).collect();
+        let is_unique = stored.iter().collect::<BTreeSet<_>>().len() == stored.len();
+        if !is_unique || !stored.iter().filter(|number| confirmed.contains(number)).eq(expected.clone()) {
+            return Err(format!("{queue} has {stored:?}, but confirmed were {expected:?}"));
+        }
+    }
+    let left = stage.ask("count what is left", async |client| client.queues().stat(IN, "").await)?;
+    if left.length + left.parked == 0 { Ok(()) } else { Err(format!("{IN} is not empty: {left:?}")) }
+}

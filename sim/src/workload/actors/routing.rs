@@ -1,0 +1,54 @@
+//! Publishes through exchanges that change, to queues that expire and dead-letter. The replay of the log
+//! against the model checks the results.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{Error, Message, Outcome, Tolerance};
+
+use crate::seed::Rng;
+use crate::workload::cx::Cx;
+use crate::workload::verbs::topology::{self, EXCHANGES, KEYS, QUEUES};
+
+pub(super) async fn run(cx: Cx, every_ms: (u64, u64), mut rng: Rng) {
+    while !cx.stopping() {
+        let queue = *rng.pick(&QUEUES);
+        let _ = match rng.below(10) {
+            0..=4 => cx.manage(queue, "topology", topology::call(&cx.client, queue, &mut rng)).await,
+            5..=7 => cx.manage(queue, "publish_via", publish(&cx, &mut rng)).await,
+            _ => cx.manage(queue, "consume_routed", consume(&cx, queue, &mut rng)).await,
+        };
+        cx.think(&mut rng, every_ms).await;
+    }
+}
+
+async fn publish(cx: &Cx, rng: &mut Rng) -> Result<(), Error> {
+    let (exchange, mut transaction) = (*rng.pick(&EXCHANGES), cx.client.transaction());
+    for _ in 0..rng.magnitude(1, 12) {
+        let body = Bytes::from(vec![b'x'; rng.magnitude(1, 4000) as usize]);
+        transaction = transaction.publish_via(exchange, Message::new(body).subject(*rng.pick(&KEYS)), "");
+    }
+    transaction.commit_skipping(*rng.pick(&[Tolerance::Unroutable, Tolerance::Rejected])).await.map(drop)
+}
+
+async fn consume(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Error> {
+    let builder = cx.client.raw_queue(queue).consumer().credit(4);
+    let builder = match rng.below(3) {
+        0 => builder.exclusive(),
+        1 => builder.passive(),
+        _ => builder,
+    };
+    let mut consumer = builder.attach().await?;
+    for _ in 0..rng.between(1, 8) {
+        let Ok(Some(Ok(delivery))) = tokio::time::timeout(Duration::from_millis(200), consumer.next()).await
+        else {
+            break;
+        };
+        delivery
+            .settle_later(rng.pick(&[Outcome::Ack, Outcome::park("rejected"), Outcome::release()]).clone());
+    }
+    if rng.percent(30) {
+        consumer.retire().await;
+    }
+    consumer.detach().await.map(drop)
+}
