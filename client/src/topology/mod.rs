@@ -13,8 +13,8 @@ use crate::settings::NewQueue;
 
 pub use types::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions};
 
-/// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and a
-/// change with [`Error::Unknown`].
+/// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and
+/// a change with [`Error::Unknown`].
 ///
 /// ```no_run
 /// # use quorate_client::{Binding, Client, Error, Exchange, ExchangeKind, Message};

@@ -90,7 +90,7 @@ impl Service {
         Ok(())
     }
 
-    /// Adds or removes a binding. On full disks it can still be repeated, since consumers bind before they consume.
+    /// Adds or removes a binding. Repeating one works on full disks, since consumers bind first.
     pub async fn bind(
         &self,
         context: &Context,

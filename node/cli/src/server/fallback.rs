@@ -1,6 +1,6 @@
 //! `--peer-fallback-host`: a second route to each peer, for when DNS has no answer or a stale one.
 //!
-//! Kubernetes' DNS caches a pod's former address, or its absence, for 30 s. A Service's address never changes.
+//! Kubernetes' DNS caches a pod's former address, or its absence, for 30 s. A Service's address is stable.
 
 use std::io;
 use std::sync::Arc;
