@@ -2,8 +2,10 @@
 
 import pytest
 from conformance.harness.common import until
+from pika.spec import Queue
 
 from harness.client import bodies, refused
+from harness.wire import method
 
 REPLY_TO = "amq.rabbitmq.reply-to"
 
@@ -118,3 +120,13 @@ def test_direct_reply_to_reaches_each_caller(client, connect):
         assert address.startswith(f"{REPLY_TO}.")
         client.publish(address, name.upper())
         assert bodies(caller.wait(inboxes[name])) == name.upper()
+
+
+def test_a_consumer_is_cancelled_although_its_queue_is_declared_again_at_once(client, wire, queue):
+    client.channel.add_on_cancel_callback((cancels := []).append)
+    wire.open()
+    for count in range(1, 11):
+        client.consume(queue)
+        wire.send(method(Queue.Delete(queue=queue, nowait=True)) + method(Queue.Declare(queue=queue)))
+        wire.expect(Queue.DeclareOk)
+        assert len(client.wait(cancels, count)) == count

@@ -83,6 +83,8 @@ pub(super) struct Actor {
     taken: Vec<Command>,
     shared: Arc<Shared>,
     timeout: Duration,
+    /// Whether a session that the cluster ends is started again.
+    restarts: bool,
     todo: Todo,
     backoff: Backoff,
 }
@@ -105,9 +107,19 @@ impl Actor {
         inbox: mpsc::UnboundedReceiver<Command>,
         shared: Arc<Shared>,
         timeout: Duration,
+        restarts: bool,
     ) -> Self {
         let taken = Vec::with_capacity(COMMANDS_AT_ONCE);
-        Self { opener, inbox, taken, shared, timeout, todo: Todo::default(), backoff: Backoff::new() }
+        Self {
+            opener,
+            inbox,
+            taken,
+            shared,
+            timeout,
+            restarts,
+            todo: Todo::default(),
+            backoff: Backoff::new(),
+        }
     }
 
     /// Runs until the session is detached or fails; dropping the handle aborts it.
@@ -287,6 +299,7 @@ impl Actor {
             Err(status) => match judge(status) {
                 Verdict::Certain(error) => match error.reason() {
                     Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.detached(),
+                    Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
                     // The session's name is random, so it was fenced by an attempt of our own that arrived
                     // late; one that ended begins anew under its name, and its leases are lost.
                     Some(Reason::UnknownConsumer | Reason::ConsumerFenced) => End::Again { pause: true },

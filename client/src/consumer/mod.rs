@@ -66,6 +66,7 @@ pub struct ConsumerBuilder<T, C> {
     session_timeout: Option<Duration>,
     name: String,
     role: v1::ConsumerRole,
+    restarts: bool,
     of: PhantomData<fn() -> T>,
 }
 
@@ -81,6 +82,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             session_timeout: None,
             name: String::new(),
             role: v1::ConsumerRole::Unspecified,
+            restarts: true,
             of: PhantomData,
         }
     }
@@ -129,6 +131,13 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Makes it fail with reason `UNKNOWN_CONSUMER` if its subscription is deleted while it is connected. By
+    /// default it attaches again, and continues if the subscription has been recreated by then.
+    pub fn until_deleted(mut self) -> Self {
+        self.restarts = false;
+        self
+    }
+
     /// Makes it count neither for the queue's lifetime nor for exclusivity.
     pub fn passive(mut self) -> Self {
         self.role = v1::ConsumerRole::Passive;
@@ -173,7 +182,7 @@ impl<T, C> ConsumerBuilder<T, C> {
         )]
         let (commands, inbox) = mpsc::unbounded_channel();
         let timeout = self.calls.timeout;
-        let actor = Actor::new(opener, inbox, shared.clone(), timeout);
+        let actor = Actor::new(opener, inbox, shared.clone(), timeout, self.restarts);
         let task = actor.start(stream);
         let common = Arc::new(Common { shared, commands, timeout, lease, is_by_hand: false });
         Ok(Consumer { codec: self.codec, common, task, of: PhantomData })

@@ -38,6 +38,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   Show where its messages go:
+    quorate exchange bind amq.topic orders --key 'orders.#'
     quorate exchange show amq.topic
   Print JSON:
     quorate exchange show amq.topic -o json

@@ -70,6 +70,8 @@ async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End
 
 /// Some clients still send their channels' frames. Unread bytes would reset the socket, and lose the answer.
 async fn confirm_close(reader: &mut Reader, outbox: &Outbox) {
+    // aiormq loses its reason for closing if the answer arrives before its event loop's next turn.
+    tokio::time::sleep(std::time::Duration::from_millis(3)).await;
     outbox.send(0, &method!(Connection, connection::CloseOk {}));
     outbox.close();
     reader.discard().await;

@@ -53,6 +53,7 @@ impl Consumers {
         let builder = vhost.client.raw_queue(queue).consumer().credit(self.credit(&state).unwrap_or(1));
         let (builder, mut name) = match &state {
             State::Consuming { tag, .. } => {
+                let builder = builder.until_deleted();
                 (if is_exclusive { builder.exclusive() } else { builder }, format!("amqp {tag}"))
             }
             _ => (builder.passive(), self.shared.unique("amqp basic.get ")),

@@ -78,7 +78,10 @@ impl Consumers {
             // The session keeps looking for a leader.
             (Err(error), _) if error.is_no_leader() || error.is_out_of_time() => {}
             (Err(error), _)
-                if matches!(error.reason(), Some(Reason::UnknownQueue | Reason::UnknownSubscription)) =>
+                if matches!(
+                    error.reason(),
+                    Some(Reason::UnknownQueue | Reason::UnknownSubscription | Reason::UnknownConsumer)
+                ) =>
             {
                 if let State::Consuming { tag: consumer_tag, .. } =
                     std::mem::replace(&mut source.state, State::Cancelled)
