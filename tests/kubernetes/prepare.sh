@@ -25,7 +25,7 @@ cached() (
 
 python_tools() {
     python3 -m venv .
-    bin/pip install --quiet --no-compile --constraint "$root/client/python/requirements.txt" mypy pytest ruff
+    bin/pip install --quiet --no-compile --constraint "$root/client/python/requirements.txt" mypy pika pytest ruff
 }
 
 # micromamba lists every environment in the home directory.
@@ -69,7 +69,7 @@ tools_image() {
 mkdir -p "$work"
 exec 9>"$work/lock" # checks may run at the same time
 flock 9
-cached venv "$(python3 --version && cksum "$root/client/python/requirements.txt")" python_tools
+cached venv "$(python3 --version && cksum "$root/client/python/requirements.txt" "$here/prepare.sh")" python_tools
 [[ $1 == all ]] || exit 0
 cached conda "${conda[*]}" conda_packages
 cached debian "${debian[*]}" debian_packages

@@ -2,6 +2,7 @@
 
 import json
 
+import pika
 import pytest
 
 from harness.common import CommandError, documented, timed, until
@@ -122,3 +123,16 @@ def test_clients_and_the_console_work_through_a_port_forward_to_a_follower(space
             assert "console.js" in space.run(f"{curl}/")
             assert "/v1/" in space.run(f"{curl}/console.js")
             assert load.queue in space.run(f"{curl}/v1/queues")
+
+
+def test_amqp_clients_reach_the_service_and_get_the_policies(space, release):
+    policy = "amqp.policies[0].pattern=.,amqp.policies[0].definition.max-length=1"
+    release.upgrade(f"amqp.enabled=true,{policy}")
+    release.settle()
+    with space.forward("service/quorate", 5672) as port:
+        channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port)).channel()
+        channel.queue_declare("latest")
+        for body in ("old", "new"):
+            channel.basic_publish("", "latest", body)
+        assert channel.basic_get("latest")[2] == b"new"
+        channel.connection.close()
