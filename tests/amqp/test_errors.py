@@ -4,7 +4,7 @@ import pytest
 from pika.spec import Basic, Channel, Confirm, Connection, Exchange, Queue, Tx
 
 from harness.client import refused, unique, x
-from harness.wire import method, publish
+from harness.wire import header, method, publish
 
 Q, X = "errors.queue", "errors.exchange"
 NO_QUEUE = "NOT_FOUND - no queue 'absent' in vhost '/'"
@@ -35,6 +35,10 @@ CASES = [
     (406, "cannot switch from tx to confirm", Tx.Select(), Confirm.Select()),
     (406, "cannot acknowledge", Basic.Consume(queue="amq.rabbitmq.reply-to")),
     (406, "x-match", Queue.Bind(queue=Q, exchange="amq.headers", arguments=x(match="most"))),
+    (404, "no exchange 'a\ufffd'", Exchange.Declare(exchange="a\0", passive=True)),
+    (502, "NUL", Basic.Publish(routing_key="a\0")),
+    (502, "NUL", Basic.Consume(queue=Q, consumer_tag="a\0")),
+    (502, "NUL", Basic.Cancel(consumer_tag="a\0")),
     (530, "reuse consumer tag", Queue.Declare(exclusive=True), *2 * [Basic.Consume(consumer_tag="a")]),
     (540, "active=false", Channel.Flow(False)),
     (540, "prefetch_size", Basic.Qos(prefetch_size=1)),
@@ -128,3 +132,15 @@ def test_an_unsupported_feature_is_named(wire, name):
 def test_frames_after_a_close_do_not_reset_the_socket(wire):
     wire.open().send(method(Connection.Close(200, "", 0, 0), 0) + publish("late", bytes(16 << 20)))
     wire.expect(Connection.CloseOk)
+
+
+def test_nul_in_a_header_name_is_refused(wire):
+    wire.open().send(method(Basic.Publish()) + header(0, headers={"outer": [{"a\0": 1}]}))
+    assert "NUL in a header name" in wire.expect(Connection.Close).reply_text
+
+
+def test_a_stored_routing_key_with_nul_is_still_delivered(client):
+    client.channel.queue_bind(dead := client.queue(), exchange := client.exchange("fanout"))
+    source = client.queue(message_ttl=1, dead_letter_exchange=exchange, dead_letter_routing_key="a\0")
+    client.publish(source, "a")
+    assert client.next(dead).method.routing_key == "a\ufffd"

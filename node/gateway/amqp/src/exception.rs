@@ -1,8 +1,9 @@
 //! Errors that close a channel or a connection, with RabbitMQ's reply codes and phrases.
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
-use amq_protocol::types::ShortString;
 use quorate_client::{Error, Reason};
+
+use crate::wire::table::short;
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Exception>;
 
@@ -78,7 +79,7 @@ impl Exception {
 
     /// The method that closes a channel, or with channel 0 the connection.
     pub(crate) fn close(&self, channel: u16) -> AMQPClass {
-        let (reply_code, reply_text) = (self.code.0, ShortString::truncated(self.to_string()));
+        let (reply_code, reply_text) = (self.code.0, short(&self.to_string()));
         let (class_id, method_id) = self.cause.unwrap_or_default();
         match channel {
             0 => AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {

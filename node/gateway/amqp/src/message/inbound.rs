@@ -36,7 +36,9 @@ impl Published {
 
     /// The message to store, and its content type. `replies` is the channel's queue for direct reply-to.
     pub(crate) fn convert(&self, user: &str, replies: Option<&str>) -> Result<(Message<Bytes>, &str)> {
-        let malformed = || SYNTAX_ERROR.with("malformed content header, or tables nested too deeply");
+        let malformed = || {
+            SYNTAX_ERROR.with("malformed content header, NUL in a header name, or tables nested too deeply")
+        };
         let given = Properties::parse(&self.properties).ok_or_else(malformed)?;
         let headers = given[Property::Headers].map(|encoded| table::parse(encoded).ok_or_else(malformed));
         let headers = headers.transpose()?.unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound
     let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();
     let fallback =
         if meta.subject.is_empty() && exchange.is_empty() { delivery.queue() } else { &meta.subject };
-    let short = |bytes| ShortString::truncated(String::from_utf8_lossy(bytes));
+    let short = |bytes| table::short(&String::from_utf8_lossy(bytes));
     let routing_key = short(meta.header(ROUTING_KEY_HEADER).unwrap_or(fallback.as_bytes()));
     Outbound { exchange: short(exchange), routing_key, properties: properties(delivery, with_lease) }
 }

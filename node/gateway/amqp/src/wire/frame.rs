@@ -1,6 +1,6 @@
 //! Cuts a byte stream into frames, and writes frames.
 
-use amq_protocol::protocol::{AMQPClass, gen_class, parse_class};
+use amq_protocol::protocol::{AMQPClass, basic, gen_class, parse_class};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use crate::exception::{Exception, FRAME_ERROR, SYNTAX_ERROR, UNEXPECTED_FRAME};
@@ -68,7 +68,20 @@ fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
         SYNTAX_ERROR
             .with(format!("unknown or malformed method, or tables nested deeper than {TABLE_DEPTH_MAX}"))
     };
-    Ok(parse_class(payload).map_err(malformed)?.1)
+    let method = parse_class(payload).map_err(malformed)?.1;
+    // These are sent back, which the library refuses if they have a NUL.
+    let echoed = match &method {
+        AMQPClass::Basic(basic::AMQPMethod::Publish(publish)) => publish.routing_key.as_str(),
+        AMQPClass::Basic(basic::AMQPMethod::Consume(consume)) => consume.consumer_tag.as_str(),
+        AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)) => cancel.consumer_tag.as_str(),
+        _ => "",
+    };
+    match echoed.contains('\0') {
+        true => Err(SYNTAX_ERROR
+            .with("NUL in a routing key or consumer tag")
+            .during(crate::exception::ids(&method))),
+        false => Ok(method),
+    }
 }
 
 fn put(out: &mut Vec<u8>, kind: u8, channel: u16, parts: &[&[u8]]) {
