@@ -26,6 +26,12 @@ fn take(message: &mut Message, name: &str) -> Vec<String> {
     taken.map(|header| String::from_utf8_lossy(&header.value).into()).collect()
 }
 
+/// The queues of the deaths since the last rejection.
+fn unrejected(deaths: &[String]) -> Vec<&str> {
+    let recent = deaths.iter().take_while(|death| death.lines().nth(1) != Some("parked"));
+    recent.filter_map(|death| death.lines().next()).collect()
+}
+
 impl Naive {
     pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter) -> Option<&'static str> {
         let (namespace, (owner, from)) = (parts(&one.to).0, &one.owner);
@@ -35,6 +41,11 @@ impl Naive {
         let (mut keys, mut deaths) = (take(&mut copy, KEY), take(&mut copy, DEATH));
         if keys.is_empty() {
             keys.push(if exchange.is_empty() { from } else { &copy.subject }.clone());
+        }
+        let was_rejected =
+            copy.headers.contains(&Header { name: "forwarded-on".into(), value: "parked".into() });
+        if one.from.2.as_word() != "parked" && !was_rejected && unrejected(&deaths).contains(&from.as_str()) {
+            return Some("it came from there");
         }
         let head = format!("{from}\n{}\n", one.from.2.as_word());
         let first = format!("{head}0\n{}\n{}\n{exchange}\n{}", deaths.len(), self.now_ms, keys[0]);
@@ -49,8 +60,6 @@ impl Naive {
 
         let reached = self.reached(namespace, &copy);
         let mut problem = reached.is_empty().then_some("it cannot be routed");
-        let unrejected = deaths.iter().take_while(|death| death.lines().nth(1) != Some("parked"));
-        let unrejected: Vec<&str> = unrejected.filter_map(|death| death.lines().next()).collect();
         for queue in reached {
             if !self.may_pass(
                 *owner,
@@ -59,7 +68,7 @@ impl Naive {
                 if to.exchange.is_empty() { &queue } else { &to.exchange },
             ) {
                 problem = Some("the rule's owner lacks permission");
-            } else if unrejected.contains(&queue.as_str()) {
+            } else if unrejected(&deaths).contains(&queue.as_str()) {
                 problem = Some("it came from there");
             } else if let Ok(placed) = self.deliver((namespace, &queue), std::slice::from_ref(&copy)) {
                 self.queues.get_mut(&path(namespace, &queue))?.messages.last_mut()?.was_forwarded |=

@@ -35,6 +35,12 @@ pub(super) fn publish<S: Store>(
     // A client that publishes a message again starts its history anew.
     let earlier = message.values(DEATH_HEADER).filter(|_| of.were_forwarded);
     let mut deaths: Vec<Death<'_>> = earlier.filter_map(|value| Death::parse(value)).collect();
+    // A forward rule does not look at this history, so it may have closed a cycle.
+    let parked = ForwardOn::Parked.as_word();
+    let is_rejected = reason == parked || message.values("forwarded-on").any(|on| on == parked);
+    if !is_rejected && is_cycle(&deaths, queue) {
+        return Ok(Some("it came from there"));
+    }
     let latest = match deaths.iter().position(|death| (death.queue, death.reason) == (queue, reason)) {
         Some(at) => deaths.remove(at),
         None => Death {
@@ -62,11 +68,9 @@ pub(super) fn publish<S: Store>(
     let (mut owners, mut problem) = (Owners::default(), None);
     for (name, id) in targets.iter() {
         let entry = if to.exchange.is_empty() { name } else { &to.exchange };
-        // A cycle in which no consumer rejects the message would never end.
-        let mut automatic = deaths.iter().take_while(|death| death.reason != ForwardOn::Parked.as_word());
         if !owners.may_forward(&tx.rows, of.owner.as_ref(), (queue, entry))? {
             problem = Some("the rule's owner lacks permission");
-        } else if automatic.any(|death| death.queue == name) {
+        } else if is_cycle(&deaths, name) {
             problem = Some("it came from there");
         } else if tx.rows.touched() > until {
             problem = Some("its copies are too large");
@@ -75,6 +79,14 @@ pub(super) fn publish<S: Store>(
         }
     }
     Ok(problem)
+}
+
+/// Whether the message died in a queue since a consumer last rejected it. Such a cycle would never end.
+fn is_cycle(deaths: &[Death<'_>], queue: &str) -> bool {
+    deaths
+        .iter()
+        .take_while(|death| death.reason != ForwardOn::Parked.as_word())
+        .any(|death| death.queue == queue)
 }
 
 fn copy(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'_>]) -> Message {

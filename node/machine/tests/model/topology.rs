@@ -55,7 +55,8 @@ fn rarely() -> impl Strategy<Value = bool> {
 
 pub fn options() -> impl Strategy<Value = Twist> {
     let header = || prop::option::weighted(0.25, one_of(&["", "kind"]));
-    let to = (exchange_or_none(), prop::option::of(one_of(KEYS)))
+    let to_queue = (Just(String::new()), one_of(&QUEUES[..3]).prop_map(Some));
+    let to = prop_oneof![(exchange_or_none(), prop::option::of(one_of(KEYS))), to_queue]
         .prop_map(|(exchange, routing_key)| DeadLetter { exchange, routing_key });
     (rarely(), select(&[0, 0, 100, 2000][..]), 0..3u32, header(), header(), prop::option::weighted(0.8, to))
         .prop_map(|(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter)| {
@@ -137,7 +138,11 @@ pub fn op() -> impl Strategy<Value = Input> {
 impl Twist {
     pub fn apply(&self, op: Op) -> Op {
         match (self, op) {
-            (Self::Options(options), Op::CreateQueue(create)) => {
+            (Self::Options(options), Op::CreateQueue(mut create)) => {
+                // So that messages die in several queues.
+                if options.max_priority > 0 {
+                    create.queue.ttl_ms = 100;
+                }
                 Op::DeclareQueue(DeclareQueue { create, options: options.clone() })
             }
             (Self::Role(role), Op::Attach(mut attach)) => {

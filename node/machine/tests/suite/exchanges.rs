@@ -3,7 +3,7 @@
 use prost::Message as _;
 use quorate_machine::command::{
     Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
-    ExchangeKind, HeaderRule, Label, OnFull, Op, Publish, PublishTo, QueueOptions, QueueSettings,
+    ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, QueueOptions, QueueSettings,
     RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance, Transact,
 };
 use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX};
@@ -106,6 +106,23 @@ fn an_entry_of_version_4_refuses_all_of_it() {
         let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
         assert!(matches!(replies[0], Err(Refusal::Invalid { field: "version", .. })), "{op:?}: {replies:?}");
     }
+}
+
+#[test]
+fn a_cycle_of_a_forward_rule_and_a_dead_letter_exchange_ends() {
+    let brief =
+        |name| CreateQueue { queue: QueueSettings { ttl_ms: 1, ..QueueSettings::default() }, ..queue(name) };
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("back".into()) });
+    let options = QueueOptions { dead_letter, ..QueueOptions::default() };
+    let forward = Forward { expired: "jobs".into(), ..Forward::default() };
+    let mut world = World::new();
+    world.entry(vec![
+        Op::DeclareQueue(DeclareQueue { create: brief("jobs"), options }),
+        Op::CreateQueue(CreateQueue { forward, ..brief("back") }),
+        via("", ["jobs"]),
+    ]);
+    (0..10).for_each(|_| world.after(10).tick());
+    assert_eq!((world.stat().length, world.stat().last_position), (0, 2));
 }
 
 fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
