@@ -122,7 +122,8 @@ struct Run {
 impl Run {
     fn new(options: &RunOptions) -> Self {
         let plan = Plan::from_seed(options.seed, options.seconds).without(&options.without);
-        let work = WorkloadPlan::from_seed(&mut Rng::new(options.seed, "workload"));
+        let work =
+            WorkloadPlan::from_seed(&mut Rng::new(options.seed, "workload")).with_routing(options.seed);
         let history = Rc::new(History::default());
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&history))));
         let mut world = World::new(&plan.world(&options.dir, Workload::clients(&work)));
