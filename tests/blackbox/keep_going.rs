@@ -60,7 +60,13 @@ impl Line {
     async fn finish(self, client: &Client, cluster: &Cluster) {
         self.enough.store(true, Ordering::SeqCst);
         let receipts = self.producing.await.expect("no send failed");
-        until("all to be done", s(60), || (cluster.stat(self.queue, "length") == 0).then_some(()));
+        // A busy machine leaves a long backlog, so only a standstill is a failure.
+        let mut left = u64::MAX;
+        while left > 0 {
+            left = until("progress", s(60), || {
+                Some(cluster.stat(self.queue, "length")).filter(|now| *now < left)
+            });
+        }
         self.working.stop().await.expect("no error reached the worker");
 
         let sent = receipts.len() as u64;

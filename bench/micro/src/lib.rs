@@ -51,7 +51,7 @@ pub fn setup(consumes: bool) -> Bytes {
             session: Bytes::from_static(&[2; 16]),
             credit: 2 * MESSAGES,
             session_timeout_ms: 10_000,
-            name: String::new(),
+            ..Attach::default()
         }));
     }
     entry(1, verbs)

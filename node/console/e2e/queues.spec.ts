@@ -79,7 +79,8 @@ test('a queue is created, edited under its revision, purged and deleted', async 
   open,
   expectedErrors,
 }) => {
-  expectedErrors.push(/status of 412/);
+  // A poll can meet the deleted queue or subscription.
+  expectedErrors.push(/status of 412/, /status of 404.*\/v1\/queues\/jobs/);
   await open('');
   await link(page, 'Create your first queue').click();
   await field(page, 'Order').selectOption('key');

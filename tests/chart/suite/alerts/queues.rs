@@ -80,10 +80,11 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     prometheus.ends(JOB, &["QuorateClusterChanged"], ready(())).await;
 }
 
+/// All at once: in turn, they miss the alert's shortened window on a busy machine.
 async fn guess(cluster: &Cluster, dir: &Path) {
-    for _ in 0..100 {
-        let mut command = cluster.command("whoami");
-        let output = command.env("QUORATE_TOKEN_FILE", dir.join("wrong")).output().await.expect("a process");
+    let start = |_| cluster.command("whoami").env("QUORATE_TOKEN_FILE", dir.join("wrong")).output();
+    for running in (0..100).map(start).collect::<Vec<_>>() {
+        let output = running.await.expect("a process");
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("UNAUTHENTICATED"), "{said}");
     }
