@@ -83,6 +83,12 @@ impl Outbox {
         self.added.load(Ordering::Relaxed).saturating_sub(*self.written.borrow())
     }
 
+    /// The count of bytes that the writer has taken. The client may have them before they count as written.
+    pub(crate) fn taken(&self) -> u64 {
+        let waiting = self.waiting.lock();
+        self.added.load(Ordering::Relaxed) - waiting.len() as u64
+    }
+
     /// The count of written bytes.
     pub(crate) fn written(&self) -> watch::Receiver<u64> {
         self.written.subscribe()

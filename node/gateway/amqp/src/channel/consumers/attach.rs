@@ -75,6 +75,7 @@ impl Consumers {
             state,
             rules,
             held: 0,
+            committed: BTreeSet::new(),
             is_dirty: false,
             _share: share,
         };
@@ -115,11 +116,8 @@ impl Consumers {
     /// Requeues everything that is unacknowledged.
     pub(crate) async fn close(&mut self) {
         // Unless the whole connection ends, the client gets what is waiting before the channel's end.
-        let written = if self.shared.closing.is_cancelled() {
-            *self.shared.outbox.written().borrow()
-        } else {
-            u64::MAX - 1
-        };
+        let written =
+            if self.shared.closing.is_cancelled() { self.shared.outbox.taken() } else { u64::MAX - 1 };
         self.acknowledge_written(written);
         self.roll_back();
         let mut seen = BTreeSet::new();
