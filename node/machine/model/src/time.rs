@@ -98,7 +98,8 @@ impl Naive {
             self.complain("a tick does not say that it began".into());
         }
         let released = self.release() && self.follow_on();
-        let is_behind = self.is_behind();
+        let behind = self.queues.values().filter(|queue| queue.subs.values().any(|sub| sub.is_behind()));
+        let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let (mut rest, mut steps) = (&due[..], 0);
         while let Some(step) =
             take_first(&mut self.told, |step| (Kind::Lease..=Kind::Unused).contains(&step.kind))
@@ -133,15 +134,10 @@ impl Naive {
             self.look_on(step);
             looks += 1;
         }
-        if is_behind && looks == 0 {
+        // A queue may have expired in this tick.
+        if looks == 0 && self.queues.values().any(|queue| behind.contains(&queue.id)) {
             self.complain("no subscription looked at what it had not seen".into());
         }
-    }
-
-    /// Whether a subscription has not looked at everything.
-    fn is_behind(&self) -> bool {
-        let mut subs = self.queues.values().flat_map(|queue| queue.subs.values());
-        subs.any(|sub| sub.is_behind())
     }
 
     /// Does what is due within a step. Returns how much of it is over.

@@ -343,7 +343,7 @@ fn the_search_meets_every_case() {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
-    for _ in 0..CASES_COUNTED / 8 {
+    for _ in 0..CASES_COUNTED / 2 {
         let case = routed_entries().new_tree(&mut runner).expect("nothing is filtered").current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
