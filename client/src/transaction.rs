@@ -10,7 +10,7 @@ use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 use serde::Serialize;
 use tracing::Instrument as _;
 
-use crate::consumer::Delivery;
+use crate::consumer::{Delivery, PendingAck};
 use crate::core::Core;
 use crate::error::{Error, Unmet};
 use crate::kv::KvEntry;
@@ -46,6 +46,7 @@ use crate::queues::Which;
 pub struct Transaction {
     core: Core,
     parts: v1::TransactRequest,
+    acks: Vec<PendingAck>,
     /// The first value that could not be encoded.
     spoilt: Option<Error>,
 }
@@ -127,16 +128,16 @@ impl Transaction {
     pub(crate) fn new(core: Core) -> Self {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
-        Self { core, parts, spoilt: None }
+        Self { core, parts, acks: Vec::new(), spoilt: None }
     }
 
     /// Acknowledges a message. The caller keeps the delivery and can still retry it if the transaction fails.
-    pub fn ack<T>(self, delivery: &Delivery<T>) -> Self {
+    pub fn ack<T>(mut self, delivery: &Delivery<T>) -> Self {
         let place = delivery.place();
         if place.queue.is_empty() {
             return self; // made by hand: nobody has it to acknowledge
         }
-        delivery.excuse();
+        self.acks.push(delivery.pending_ack());
         self.ack_lease(&place.queue, &place.subscription, delivery.position, delivery.token)
     }
 
@@ -382,6 +383,7 @@ impl Transaction {
         let transacting = self.core.session.transact(&self.core.calls, self.parts);
         let done = transacting.instrument(tracing::debug_span!("transact")).await;
         let done = done.map_err(|error| named(error, &require))?;
+        self.acks.into_iter().for_each(PendingAck::committed);
         let published = done.published.into_iter().map(|placed| {
             let receipts = placed.positions.iter().flat_map(receipts).collect();
             Placed { queue: placed.queue, receipts }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
+use super::resent::Resent;
 use crate::error::Error;
 
 /// A delivery that has arrived and was not taken.
@@ -80,6 +81,7 @@ pub(super) struct State {
     pub(super) held: BTreeMap<u64, Lease>,
     /// Tokens that came again on this stream while they were held.
     pub(super) again: BTreeSet<u64>,
+    pub(super) resent: Resent,
     pub(super) order: v1::Order,
     /// Messages are acknowledged before they come: they stay, whatever becomes of the stream.
     pub(super) auto_ack: bool,
@@ -125,6 +127,9 @@ impl State {
             let waiting = self.ready.remove(at)?;
             if self.auto_ack {
                 return Some(waiting);
+            }
+            if self.resent.is_committed(waiting.delivery.token) {
+                continue;
             }
             if waiting.due.is_over(now) && !planted(Bug::OverHandedOut) {
                 self.drop_over(waiting);

@@ -273,6 +273,11 @@ impl<T> Delivery<T> {
         self.lease.place()
     }
 
+    /// Leaves its settling to a transaction.
+    pub(crate) fn pending_ack(&self) -> super::PendingAck {
+        self.lease.pending_ack()
+    }
+
     /// Somebody else sees to it that it is settled, or not.
     pub(crate) fn excuse(&self) {
         self.lease.excuse();

@@ -46,6 +46,18 @@ impl Common {
     }
 }
 
+/// A lease that a transaction settles. It may outlive the delivery.
+pub(crate) struct PendingAck {
+    shared: Arc<Shared>,
+    token: u64,
+}
+
+impl PendingAck {
+    pub(crate) fn committed(self) {
+        self.shared.committed(self.token);
+    }
+}
+
 /// Stands for a lease while the application holds it; the consumer shows it to nobody else meanwhile.
 #[derive(Debug)]
 pub(super) struct Held {
@@ -71,6 +83,11 @@ impl Held {
 
     pub(super) fn excuse(&self) {
         self.excused.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn pending_ack(&self) -> PendingAck {
+        self.excuse();
+        PendingAck { shared: Arc::clone(&self.common.shared), token: self.token }
     }
 
     pub(super) fn leave(self) {

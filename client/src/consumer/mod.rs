@@ -8,6 +8,7 @@ mod lanes;
 mod lease_clock;
 mod outcome;
 mod receive_error;
+mod resent;
 mod settle;
 mod shared;
 mod stream;
@@ -41,6 +42,7 @@ use settle::Item;
 use shared::{Place, Shared};
 
 pub use delivery::Delivery;
+pub(crate) use held::PendingAck;
 pub(crate) use lanes::Lanes;
 pub use outcome::{FailedSettle, Outcome};
 pub use receive_error::ReceiveError;

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::buffer::{Hold, Returned, State, Waiting};
 use super::lease_clock::{Due, LeaseClock};
 use super::outcome::FailedSettle;
+use super::resent::Resent;
 use crate::error::Error;
 
 /// Failures that are kept until somebody asks for them.
@@ -211,6 +212,7 @@ impl Shared {
         let read = Instant::now();
         for delivery in deliveries {
             let due = lease_clock.due_in(now_ms, delivery.lease_left_ms, read);
+            state.resent.received(delivery.token);
             if state.held.contains_key(&delivery.token) {
                 state.again.insert(delivery.token);
                 state.renewed(delivery.token, due);
@@ -321,6 +323,7 @@ impl Shared {
         state.forget_overdue();
         state.lease_clock = Some(LeaseClock::new(asked, attached.now_ms));
         if !attached.resumed {
+            state.resent = Resent::default();
             state.lose(0..u64::MAX);
         }
         let State { held, returned, .. } = &mut *state;
@@ -342,7 +345,13 @@ impl Shared {
         if !state.auto_ack {
             state.ready.clear();
         }
+        state.resent.stream_lost();
         state.connected = false;
+    }
+
+    /// A transaction has settled the lease.
+    pub(super) fn committed(&self, token: u64) {
+        self.state.lock().resent.commit(token);
     }
 
     pub(super) fn connected(&self) -> bool {

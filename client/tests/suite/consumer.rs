@@ -79,6 +79,32 @@ async fn after_a_resume_what_is_held_is_not_shown_twice_and_what_was_not_acked_i
     assert_eq!(state.attaches[0], state.attaches[1]);
 }
 
+/// The position that comes first after a resume, when a transaction has acknowledged position 2 since.
+async fn next_after_a_commit(late_leases: bool) -> u64 {
+    let fake = leased(3).await;
+    let mut consumer = attached(&fake).await;
+    let [first, second] = take(&mut consumer, 2).await.try_into().unwrap();
+    let transaction = fake.client(WAIT_TIMEOUT).transaction().ack(&second).put("1", "");
+    drop(second);
+    fake.state.lock().late_leases = late_leases;
+    fake.state.lock().cut_settle = Some(false);
+    first.ack().await.unwrap();
+    // The fake keeps the lease, like a leader that read it just before the commit.
+    transaction.commit().await.unwrap();
+    consumer.set_credit(10);
+    take(&mut consumer, 1).await[0].position
+}
+
+#[tokio::test]
+async fn a_commit_drops_the_copy_that_a_resume_has_buffered() {
+    assert_eq!(next_after_a_commit(false).await, 3);
+}
+
+#[tokio::test]
+async fn a_commit_drops_the_copy_that_is_still_in_flight() {
+    assert_eq!(next_after_a_commit(true).await, 3);
+}
+
 #[tokio::test]
 async fn an_ack_whose_fate_cannot_be_told_says_so() {
     let fake = leased(1).await;

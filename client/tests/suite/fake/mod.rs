@@ -60,6 +60,8 @@ pub struct State {
     pub settles: Vec<v1::Settle>,
     /// Cuts the consumer's stream at the next settle: `Some(true)` carries it out first.
     pub cut_settle: Option<bool>,
+    /// The leases are sent after a change of credit, and not after the attach.
+    pub late_leases: bool,
     pub detached: bool,
     /// Does not answer who the members are.
     pub silent: bool,
@@ -426,6 +428,8 @@ async fn consuming(
                 receive(receive_response::Response::Detached(v1::Detached {}))
             }
             Some(receive_request::Request::Credit(credit)) => {
+                let state = fake.state.lock();
+                news.extend(state.late_leases.then(|| state.deliveries(0)));
                 receive(receive_response::Response::Credit(v1::CreditSet { credit: credit.credit }))
             }
             _ => return,
@@ -462,7 +466,9 @@ impl Consumer for Fake {
             let order = if state.total { v1::Order::Total } else { v1::Order::None }.into();
             let attached = v1::Attached { resumed, lease_ms: 30_000, order, ..Default::default() };
             answers.try_send(receive(receive_response::Response::Attached(attached))).unwrap();
-            answers.try_send(receive(state.deliveries(0))).unwrap();
+            if !state.late_leases {
+                answers.try_send(receive(state.deliveries(0))).unwrap();
+            }
         }
         tokio::spawn(consuming(self.clone(), requests, answers));
         Ok(Response::new(ReceiverStream::new(stream)))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use amq_protocol::protocol::{exchange, queue};
 use amq_protocol::types::{FieldTable, ShortString};
-use quorate_client::{DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
+use quorate_client::{Binding, DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
 
 use super::{Answer, unexpected};
 use crate::declare::{ExchangeSpec, QueueSpec, binding};
@@ -18,6 +18,15 @@ pub(super) struct Topology {
     shared: Arc<Shared>,
     /// An empty name means the queue that the channel declared last.
     last_queue: String,
+}
+
+fn to_exchange(
+    source: &ShortString,
+    target: &ShortString,
+    key: &ShortString,
+    arguments: &FieldTable,
+) -> Result<Binding> {
+    binding(source.as_str(), (target.as_str(), true), key.as_str(), &arguments.into())
 }
 
 /// AMQP's message count: those that wait for a consumer.
@@ -77,22 +86,12 @@ impl Topology {
                 (nowait, method!(Exchange, exchange::DeleteOk {}))
             }
             Bind(exchange::Bind { destination, source, routing_key, nowait, arguments }) => {
-                let binding = binding(
-                    source.as_str(),
-                    (destination.as_str(), true),
-                    routing_key.as_str(),
-                    &(&arguments).into(),
-                )?;
+                let binding = to_exchange(&source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.bind(binding).await)?;
                 (nowait, method!(Exchange, exchange::BindOk {}))
             }
             Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments }) => {
-                let binding = binding(
-                    source.as_str(),
-                    (destination.as_str(), true),
-                    routing_key.as_str(),
-                    &(&arguments).into(),
-                )?;
+                let binding = to_exchange(&source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.unbind(binding).await)?;
                 (nowait, method!(Exchange, exchange::UnbindOk {}))
             }

@@ -75,7 +75,6 @@ impl Consumers {
             state,
             rules,
             held: 0,
-            committed: BTreeSet::new(),
             is_dirty: false,
             _share: share,
         };

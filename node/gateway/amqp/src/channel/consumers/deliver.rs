@@ -67,7 +67,6 @@ impl Consumers {
         }
         let Poll::Ready(Some(next)) = source.session.poll_next_unpin(cx) else { return Ok(false) };
         match (next.map_err(Error::from), &source.state) {
-            (Ok(again), _) if source.committed.contains(&again.token) => again.leave(),
             (Ok(delivery), State::Consuming { tag, no_ack, .. }) => {
                 let (carrier, no_ack) = (Carrier::Deliver(tag.clone()), *no_ack);
                 self.send(id, delivery, carrier, no_ack);

@@ -8,7 +8,7 @@ mod deliver;
 mod get;
 mod settle;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use amq_protocol::types::ShortString;
@@ -53,9 +53,6 @@ struct Source {
     rules: Consuming,
     /// How many of its deliveries the channel holds.
     held: u32,
-    /// The latest tokens that transactions settled. A new leader sends held leases again, and a commit can
-    /// overtake that.
-    committed: BTreeSet<u64>,
     /// Settles may be in flight.
     is_dirty: bool,
     _share: OwnedSemaphorePermit,

@@ -7,7 +7,6 @@ use super::{Consumers, Held};
 use crate::channel::request::Verdict;
 use crate::exception::{PRECONDITION_FAILED, Result};
 
-const COMMITTED_TOKENS_MAX: usize = 4 * SETTLE_RANGES_MAX;
 const REJECTED: &str = "rejected";
 
 impl Consumers {
@@ -43,13 +42,7 @@ impl Consumers {
         let Some(source) = self.sources.get_mut(&held.source) else { return };
         source.held -= 1;
         let outcome = match verdict {
-            None => {
-                if source.committed.len() == COMMITTED_TOKENS_MAX {
-                    source.committed.pop_first();
-                }
-                source.committed.insert(held.delivery.token);
-                return held.delivery.leave();
-            }
+            None => return held.delivery.leave(),
             Some(Verdict::Ack) => Outcome::Ack,
             Some(Verdict::Reject) => Outcome::park(REJECTED),
             Some(Verdict::Requeue) if source.rules.counts_requeues => Outcome::retry(),

@@ -1,0 +1,35 @@
+//! A resumed session gets its leases again. A transaction, which has its own stream, can acknowledge one
+//! while that copy is in flight or buffered. The application must not see the copy.
+
+use std::collections::BTreeSet;
+
+/// Remembers only leases from earlier streams, so the credit bounds it.
+#[derive(Debug, Default)]
+pub(super) struct Resent {
+    highest_token: u64,
+    /// Tokens up to this one may come again.
+    inherited: u64,
+    committed: BTreeSet<u64>,
+}
+
+impl Resent {
+    pub(super) fn received(&mut self, token: u64) {
+        self.highest_token = self.highest_token.max(token);
+    }
+
+    /// The next attach follows all commits so far, and brings none of their leases.
+    pub(super) fn stream_lost(&mut self) {
+        self.inherited = self.highest_token;
+        self.committed.clear();
+    }
+
+    pub(super) fn commit(&mut self, token: u64) {
+        if token <= self.inherited {
+            self.committed.insert(token);
+        }
+    }
+
+    pub(super) fn is_committed(&self, token: u64) -> bool {
+        self.committed.contains(&token)
+    }
+}
