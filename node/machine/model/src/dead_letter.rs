@@ -1,6 +1,7 @@
 //! Dead-letter exchanges.
 
 use quorate_machine::command::DeadLetter;
+use quorate_machine::limits::DEATH_RECORDS_MAX;
 use quorate_machine::message::{Header, Message};
 
 use crate::given_up::Unsent;
@@ -52,6 +53,9 @@ impl Naive {
         let before = deaths.extract_if(.., |death| death.starts_with(&head)).next().unwrap_or(first);
         let (count, rest) = before[head.len()..].split_once('\n').expect("a count");
         deaths.insert(0, format!("{head}{}\n{rest}", count.parse::<u64>().expect("a count") + 1));
+        if deaths.len() > DEATH_RECORDS_MAX {
+            return Some("it came through too many queues");
+        }
         let keys = to.routing_key.clone().map_or(keys, |key| vec![key]);
         for (name, values) in [(EXCHANGE, vec![to.exchange.clone()]), (KEY, keys), (DEATH, deaths.clone())] {
             copy.headers

@@ -4,15 +4,17 @@ use prost::Message as _;
 use quorate_machine::command::{
     Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
     ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, QueueOptions, QueueSettings,
-    RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance, Transact,
+    RemoveExchange, RemoveQueue, RenewQueue, Role, Tick, Tolerance, Transact,
 };
-use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX};
+use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, TRANSACTION_REACH_MAX};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::reply::{Refusal, Reply};
-use quorate_machine::{MemoryStore, apply, check};
+use quorate_machine::{MemoryStore, apply, check, read};
+use quorate_model::naive::Naive;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
 use crate::common::{World, holder};
+use crate::lockstep::lockstep;
 
 const WIDE: &str = "celery@host: é/1";
 
@@ -123,6 +125,29 @@ fn a_cycle_of_a_forward_rule_and_a_dead_letter_exchange_ends() {
     ]);
     (0..10).for_each(|_| world.after(10).tick());
     assert_eq!((world.stat().length, world.stat().last_position), (0, 2));
+}
+
+/// How many messages reach the end of a chain of queues that each let them expire.
+fn after_deaths(deaths: usize) -> usize {
+    let declare = |nth: usize| {
+        let next = DeadLetter { exchange: String::new(), routing_key: Some((nth + 1).to_string()) };
+        let mut create = queue(&nth.to_string());
+        create.queue.ttl_ms = u64::from(nth < deaths);
+        let options = QueueOptions { dead_letter: Some(next), ..QueueOptions::default() };
+        Op::DeclareQueue(DeclareQueue { create, options })
+    };
+    let ticks = vec![Op::Tick(Tick::default()); 2 * deaths];
+    let (mut store, mut naive) = (MemoryStore::new(), Naive::default());
+    for (nth, op) in (1..).zip((0..=deaths).map(declare).chain([via("", ["0"])]).chain(ticks)) {
+        let batch = Batch { format_version: 5, time_ms: 10 * nth, commands: vec![op.into()] };
+        lockstep(&mut store, &mut naive, &batch).expect("it is valid");
+    }
+    read::peek(&store, "default", &deaths.to_string(), "", 0, 0, None).expect("it is there").0.len()
+}
+
+#[test]
+fn the_history_of_a_dead_letter_is_bounded() {
+    assert_eq!([DEATH_RECORDS_MAX, DEATH_RECORDS_MAX + 1].map(after_deaths), [1, 0]);
 }
 
 fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {

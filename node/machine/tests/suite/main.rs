@@ -22,6 +22,7 @@ mod garbage;
 mod golden;
 mod hostile;
 mod keyed_order;
+mod lockstep;
 mod namespaces;
 mod owners;
 mod parked;

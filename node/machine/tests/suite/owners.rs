@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_machine::MemoryStore;
 use quorate_machine::command::{
     Act, Actor, Batch, Caller, Command, Condition, CreateQueue, Forward, Grant, OnFull, Op, Permission,
     Publish, PublishTo, Put, PutUser, QueueSettings, Require, RequireVersion, Resource, Transact, UpdateSub,
@@ -10,9 +11,9 @@ use quorate_machine::command::{
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Warning};
 use quorate_machine::reply::{Outcome, Refusal};
-use quorate_machine::{MemoryStore, apply, check};
-use quorate_model::compare;
 use quorate_model::naive::Naive;
+
+use crate::lockstep::lockstep;
 
 /// The second user. The first is the administrator.
 const BEN: &str = "system:serviceaccount:shop:ben";
@@ -34,13 +35,7 @@ impl Both {
 
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
         let batch = Batch { format_version: self.version, time_ms: 1_000, commands: vec![command.into()] };
-        let applied = apply(&mut self.store, &batch.encode()).expect("memory works");
-        let expected = self.naive.follow(&batch, &applied.steps);
-        compare::answers(&applied, &expected, &self.naive).expect("the model answers the same");
-        compare::note_sweeps(&self.store, &mut self.naive).expect("memory works");
-        compare::reads(&self.store, &self.naive).expect("the model has the same");
-        check::check(&self.store).expect("the state is sound");
-        applied.replies[0].clone()
+        lockstep(&mut self.store, &mut self.naive, &batch)
     }
 
     fn revision(&self) -> u64 {
