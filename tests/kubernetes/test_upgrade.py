@@ -1,10 +1,20 @@
 """From the chart and image of the first release, with clients of that release."""
 
 import shlex
+from contextlib import contextmanager
 
 from harness.common import WORK, until
 from harness.load import under_load
 from harness.pods import start_client
+
+
+@contextmanager
+def while_old_nodes_stop(space, what):
+    """A leader of the first release stops without answering the acknowledgements in flight."""
+    with under_load(space, what, graceful=False) as load:
+        yield
+        load.flow()
+        assert [line for line in load.errors if "was settled is not known" not in line] == []
 
 
 def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
@@ -22,8 +32,7 @@ def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
     start_client(space)
     first = active_version()
 
-    # A leader of the old release stops without answering the acknowledgements in flight.
-    with under_load(space, "upgrade from the first release", graceful=False):
+    with while_old_nodes_stop(space, "upgrade from the first release"):
         release.upgrade("image.tag=,updateStrategy.partition=2")
         assert old_pods() == [True, True, False]
         release.upgrade("updateStrategy.partition=0")
@@ -35,9 +44,13 @@ def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
         assert old_pods() == [True] * 3
         assert active_version() == first
 
-    with under_load(space, "upgrade and finalize", graceful=False):
+    with while_old_nodes_stop(space, "second upgrade"):
         space.run("helm upgrade quorate helm/quorate --reset-then-reuse-values --set image.tag=")
         assert old_pods() == [False] * 3
+
+    with under_load(space, "leader deleted, then finalize, with old clients"):
+        space.run(f"kubectl delete pod {release.member('leader')}")
+        release.settle()
         wait_for_state("ready")
         release.quorate("cluster upgrade finalize")
         wait_for_state("done")

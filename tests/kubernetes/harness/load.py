@@ -77,6 +77,7 @@ class Load:
             f"{redelivered} redelivered, {len(self.errors)} error lines, longest pause {pause:.2f} s, "
             f"load average {os.getloadavg()[0]:.1f}"
         )
+        FIGURES.extend(f"    {error.rstrip()}" for error in self.errors[:5])
         assert numbers == list(range(self.sent))
         # A redelivery goes back to the first unacknowledged message, and skips none from there.
         assert [(a, b) for (_, a), (_, b) in pairwise(self.received) if b > a + 1] == []
