@@ -1,6 +1,7 @@
 //! The clients and the suites outside Rust, each of which has a `check.sh`.
 
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use crate::run::{cargo, command, root, run, step};
 
@@ -22,9 +23,15 @@ pub fn test() -> bool {
 }
 
 pub fn full() -> bool {
-    let crates = || step("client crates", || cargo(&format!("package --allow-dirty {CRATES}"), &[]));
     let suites = || check(CONFORMANCE, "full") & check(AMQP, "full") & check(KUBERNETES, "test");
     build() && suites() & check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
+}
+
+/// Cargo caches packaged crates by version and target directory, and would verify against an earlier run's.
+fn crates() -> bool {
+    let target = format!("target/package-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let package = format!("package --allow-dirty {CRATES} --target-dir {target}");
+    step("client crates", || cargo(&package, &[])) && std::fs::remove_dir_all(root().join(target)).is_ok()
 }
 
 /// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
