@@ -17,6 +17,14 @@ def while_old_nodes_stop(space, what):
         assert [line for line in load.errors if "was settled is not known" not in line] == []
 
 
+def transfer_while_paused(release, queue, leader):
+    """The manual's way to have no acknowledgement in flight when an old leader steps down."""
+    release.quorate(f"sub pause {queue} default")
+    until("no leases", lambda: release.rows(f"stat {queue}")[0]["leased"] == 0)
+    release.quorate(f"cluster transfer-leader {leader}")
+    release.quorate(f"sub resume {queue} default")
+
+
 def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
     def old_pods():
         release.settle()
@@ -32,9 +40,12 @@ def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
     start_client(space)
     first = active_version()
 
-    with while_old_nodes_stop(space, "upgrade from the first release"):
+    with under_load(space, "upgrade from the first release, with a paused transfer") as load:
+        if release.member("leader") == "quorate-2":
+            transfer_while_paused(release, load.queue, "quorate-0")
         release.upgrade("image.tag=,updateStrategy.partition=2")
         assert old_pods() == [True, True, False]
+        transfer_while_paused(release, load.queue, "quorate-2")
         release.upgrade("updateStrategy.partition=0")
         assert old_pods() == [False] * 3
         wait_for_state("ready")
@@ -44,7 +55,7 @@ def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
         assert old_pods() == [True] * 3
         assert active_version() == first
 
-    with while_old_nodes_stop(space, "second upgrade"):
+    with while_old_nodes_stop(space, "plain upgrade from the first release"):
         space.run("helm upgrade quorate helm/quorate --reset-then-reuse-values --set image.tag=")
         assert old_pods() == [False] * 3
 
