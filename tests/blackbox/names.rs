@@ -12,7 +12,8 @@ use crate::harness::{Cluster, runtime, s};
 /// A new consumer of a subscription, and the message that it is handed first. As long as it lives it is a
 /// slow worker, not a dead one.
 async fn take(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
-    let consumer = client.raw_queue("pay").consumer().subscription(subscription).credit(1);
+    // Otherwise it may reattach to the recreated subscription, and hold the message for a whole lease.
+    let consumer = client.raw_queue("pay").consumer().until_deleted().subscription(subscription).credit(1);
     let mut consumer = consumer.attach().await.expect("a consumer");
     let delivery = consumer.next().await.expect("no end").expect("a delivery");
     (consumer, delivery)
