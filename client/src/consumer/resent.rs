@@ -33,3 +33,22 @@ impl Resent {
         self.committed.contains(&token)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_inherited_leases_are_remembered_and_only_for_one_stream() {
+        let mut resent = Resent::default();
+        resent.received(1);
+        resent.stream_lost();
+        for token in 1..1000 {
+            resent.received(token);
+            resent.commit(token);
+        }
+        assert_eq!(resent.committed, BTreeSet::from([1]));
+        resent.stream_lost();
+        assert!(resent.committed.is_empty());
+    }
+}
