@@ -153,7 +153,8 @@ impl Transaction {
     }
 
     /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty subscription
-    /// means `default`.
+    /// means `default`. The consumer does not learn of this acknowledgement, and may yield the message
+    /// again after a leader change; prefer [`ack`](Self::ack).
     pub fn ack_lease(mut self, queue: &str, subscription: &str, position: u64, token: u64) -> Self {
         let (queue, subscription) = (queue.to_owned(), subscription.to_owned());
         let range = v1::SettleRange {
