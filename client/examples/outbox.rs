@@ -2,7 +2,8 @@
 //! once, wherever it was killed.
 //!
 //! Run it beside `quorate dev`, with a database in which it may create tables:
-//! `cargo run -p quorate-client --example outbox 'host=localhost user=postgres'`. It prints:
+//! `cargo run -p quorate-client --example outbox -F postgres-example 'host=localhost user=postgres'`.
+//! It prints:
 //!
 //! ```text
 //! 2 messages published

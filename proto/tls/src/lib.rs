@@ -4,7 +4,9 @@
 //! A cluster member's certificate contains the name `quorate://CLUSTER/node/NAME` ([`names`]). Members
 //! authenticate each other by that name, regardless of their addresses.
 
+#[cfg(feature = "server")]
 mod accepted;
+#[cfg(feature = "server")]
 mod acceptor;
 mod ahead;
 mod connector;
@@ -14,7 +16,9 @@ mod live;
 mod members;
 pub mod names;
 
+#[cfg(feature = "server")]
 pub use accepted::Accepted;
+#[cfg(feature = "server")]
 pub use acceptor::Acceptor;
 pub use connector::Connector;
 pub use explain::explain;

@@ -26,6 +26,7 @@ fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
 
 /// Lets members connect.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "server"), allow(dead_code))]
 pub(crate) struct FromMembers {
     pub(crate) cluster: String,
     /// Who signed the certificate, and when it is valid.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
+#[cfg(feature = "server")]
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::files::{Error, certificates};
@@ -58,10 +59,12 @@ pub fn in_file(path: &Path) -> Result<Vec<String>, Error> {
 ///
 /// # Errors
 /// It cannot be read.
+#[cfg(feature = "server")]
 pub fn expires(path: &Path) -> Result<u64, Error> {
     expiry_of(&certificates(path)?[0]).map_err(|problem| Error::of(path, problem))
 }
 
+#[cfg(feature = "server")]
 pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Result<u64, String> {
     let (_, read) = X509Certificate::from_der(certificate).map_err(|e| e.to_string())?;
     Ok(u64::try_from(read.validity().not_after.timestamp()).unwrap_or(0))
