@@ -34,6 +34,8 @@ pub struct Components {
     pub first_backup: Option<Arc<dyn Fn() -> BackupBytes + Send + Sync>>,
     /// What the program reads and writes: [`Versions::OWN`], but where an older or a later one is played.
     pub versions: Versions,
+    /// The commit that the program was built from, for the version metric.
+    pub commit: &'static str,
     /// The backups that the node writes while it leads.
     pub backups: Option<Schedule>,
     /// Fetches the JWT issuer's keys, if they are at a URL.
@@ -54,6 +56,7 @@ impl Components {
             traces: None,
             first_backup: None,
             versions: Versions::OWN,
+            commit: "unknown",
             backups: None,
             fetch_keys: None,
             http_api: None,

@@ -274,7 +274,7 @@ async fn listen_and_serve(
         admission,
         proofs,
         RateLimiter::new(config.user_limits),
-        Gathered::new(config.metrics_subscriptions_max),
+        Gathered::new(config.metrics_subscriptions_max).of_build(parts.commit, parts.versions),
         parts.traces.clone(),
         draining.clone(),
     );

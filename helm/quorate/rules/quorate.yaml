@@ -88,7 +88,7 @@ groups:
           description: "Nodes of {{ $labels.job }} reported {{ $value }} cluster ids within an hour. Messages from the previous cluster are missing."
           runbook_url: docs/operations/runbooks/QuorateClusterChanged.md
       - alert: QuorateVersionsDiffer
-        expr: count by (job, namespace) (count by (job, namespace, version) (quorate_build_info)) > 1
+        expr: count by (job, namespace) (count by (job, namespace, version, commit) (quorate_build_info)) > 1
         for: 2h
         labels:
           severity: warning

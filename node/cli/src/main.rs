@@ -12,6 +12,7 @@ mod audit;
 #[cfg(feature = "node")]
 mod backup;
 mod bench;
+mod build_info;
 mod clock;
 mod cluster;
 mod completions;
@@ -86,7 +87,7 @@ use output::Format;
 #[derive(Parser)]
 #[command(
     name = "quorate",
-    version,
+    version = build_info::VERSION.as_str(),
     propagate_version = true,
     after_help = "\
 Examples:

@@ -63,6 +63,11 @@ impl Versions {
         self.writes.min(active)
     }
 
+    /// The versions that it reads, such as `1-5`.
+    pub fn range(&self) -> String {
+        format!("{}-{}", self.reads_from, self.reads_to)
+    }
+
     /// The highest version that a program both reads and writes.
     pub fn highest(&self) -> u32 {
         self.reads_to.min(self.writes)

@@ -393,6 +393,7 @@ impl NodeHost {
         let rng = || self.rng.borrow_mut().fork();
         let on_fatal_gate = gate.clone();
         let parts = Components {
+ commit: "simulated",
             clock: Arc::new(Shown(Arc::clone(&self.clock))),
             random: Arc::new(Seeded::new(rng())),
             transport: Arc::new(Links { gate: gate.clone(), reach: Arc::clone(&self.reach), host: self.id }),

@@ -18,7 +18,7 @@ const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
 const WELL: [(&str, &str, &str); 27] = [
-    ("quorate_build_info version=1", "1", "1"),
+    ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
     ("quorate_ready check=not_drained", "1", "1"),
@@ -122,8 +122,8 @@ const CASES: [Case; 31] = [
     ),
     (
         &[
-            ("n3 quorate_build_info version=1", "1x9 stale _x159 1x30"),
-            ("n3 quorate_build_info version=2", "_x10 1x159 stale"),
+            ("n3 quorate_build_info commit=1", "1x9 stale _x159 1x30"),
+            ("n3 quorate_build_info commit=2", "_x10 1x159 stale"),
         ],
         &[(120, &[]), (140, &["QuorateVersionsDiffer"]), (180, &[])],
     ),

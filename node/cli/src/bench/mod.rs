@@ -148,6 +148,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         shape.check(args.consumers)?;
     }
     let client = args.options.client()?;
+    crate::build_info::warn_if_unoptimised();
     let prefix = format!("bench-{:08x}", SystemRandom.next_u64() >> 32);
     let mut names: Vec<String> = (0..args.queues).map(|i| format!("{prefix}-{i}")).collect();
     if matches!(work, Work::Transact(_)) {

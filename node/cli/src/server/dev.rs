@@ -1,5 +1,6 @@
 //! `quorate dev`: runs a whole cluster in one process, for development and for testing applications.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,14 +12,17 @@ use super::amqp::Amqp;
 use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{fit_descriptors, not_started};
-use crate::Failure;
 use crate::output::{note, print_line, warn};
 use crate::stop::Stop;
+use crate::{Failure, build_info};
 
 /// Distance between the ports of two nodes.
 const PORTS_PER_NODE: u16 = 10;
 /// So many of them are used: for clients, peers and health.
 const PORTS_USED: usize = 3;
+
+/// The peer ports always listen here, because all nodes are in one process.
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Flags of `dev`.
 #[derive(Debug, clap::Args)]
@@ -50,9 +54,39 @@ pub struct Args {
     /// Enable TLS and authentication. An administrator's token is written to the data directory
     #[arg(long)]
     secure: bool,
+    /// IP address for clients, HTTP and AMQP, such as 0.0.0.0 in a container. An address beyond loopback
+    /// needs --secure or --insecure
+    #[arg(long, value_name = "IP", default_value_t = LOOPBACK)]
+    listen: IpAddr,
+    /// Allow --listen beyond loopback without TLS and authentication: anyone who can connect has full access
+    #[arg(long, conflicts_with = "secure")]
+    insecure: bool,
     /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
+}
+
+impl Args {
+    fn check_listen(&self) -> Result<(), Failure> {
+        if !self.listen.is_loopback() && !self.secure && !self.insecure {
+            return Err(Failure::usage(
+                format!("refusing to listen on {} without authentication", self.listen),
+                "add --secure for TLS and an administrator, or --insecure on a trusted network",
+            ));
+        }
+        if self.listen != LOOPBACK && self.port_base == 0 {
+            return Err(Failure::usage(
+                format!("--port-base 0 picks free ports only on {LOOPBACK}"),
+                "choose a port with --port-base, or leave out --listen",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Where a client on this host connects.
+    fn host(&self) -> IpAddr {
+        if self.listen.is_unspecified() { LOOPBACK } else { self.listen }
+    }
 }
 
 /// Removes the data of an ephemeral cluster at the end.
@@ -68,9 +102,14 @@ impl Drop for Ephemeral {
 
 /// Runs until Ctrl-C or SIGTERM, or until its terminal is closed.
 pub async fn run(args: Args) -> Result<(), Failure> {
+    args.check_listen()?;
     let log = Log { levels: log::levels("warn").map_err(wrong_log)?, is_json: false };
     log::to_stderr(log);
-    let mut parts = Components { http_api: Some(quorate_http::routes), ..Components::system() };
+    let mut parts = Components {
+        http_api: Some(quorate_http::routes),
+        commit: build_info::COMMIT,
+        ..Components::system()
+    };
     let (dir, _ephemeral) = if args.ephemeral {
         let name = format!("quorate-dev-{}", quorate_raft::hex(&parts.random.id()));
         let dir = std::env::temp_dir().join(name);
@@ -79,14 +118,15 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         (args.data_dir.clone(), None)
     };
     let ports = ports(&args, &mut parts).await?;
-    let mut configs = configs(&ports, &dir);
+    let mut configs = configs(&args, &ports, &dir);
     configs.iter_mut().for_each(|config| fit_descriptors(config, args.nodes.into()));
-    configs[0].amqp_addr = args.amqp.map(|port| format!("127.0.0.1:{port}"));
+    configs[0].amqp_addr = args.amqp.map(|port| SocketAddr::new(args.listen, port).to_string());
     let secured = args.secure.then(|| secure(&dir, &parts)).transpose()?;
     for config in &mut configs {
-        secured.as_ref().map_or(Ok(()), |secured| secured.apply(config))?;
+        secured.as_ref().map_or(Ok(()), |secured| secured.apply(config, args.host()))?;
     }
-    let health: Vec<String> = configs.iter().map(|config| config.http_addr.clone()).collect();
+    let local = |port| SocketAddr::new(args.host(), port).to_string();
+    let health: Vec<String> = ports.chunks_exact(PORTS_USED).map(|ports| local(ports[2])).collect();
     let mut stop = Stop::with_hangup()?;
     let starting = futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
     let nodes = tokio::select! {
@@ -117,7 +157,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             // On standard error, because scripts read the lines above.
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
-            args.amqp.inspect(|port| note(&format!("AMQP at {login}@127.0.0.1:{port}/")));
+            args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
+            build_info::warn_if_unoptimised();
             stop.asked().await;
         }
     }
@@ -161,6 +202,9 @@ fn wrong_log(e: Invalid) -> Failure {
 /// As for `serve`, but the advice names the ports, since no addresses were given.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
+        StartError::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrNotAvailable => {
+            Failure::new(e.to_string(), "give --listen an address of this host")
+        }
         StartError::Listen { what: "AMQP", .. } => Failure::new(
             e.to_string(),
             "choose another port with --amqp PORT, or stop the broker that uses this one",
@@ -175,16 +219,17 @@ fn dev_not_started(e: &StartError) -> Failure {
 }
 
 /// The nodes listen on these ports: each for clients, for its peers and for health.
-fn configs(ports: &[u16], dir: &Path) -> Vec<Config> {
-    let addr = |port: u16| format!("127.0.0.1:{port}");
+fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
+    let addr = |ip, port| SocketAddr::new(ip, port).to_string();
     let nodes =
         || ports.chunks_exact(PORTS_USED).zip(1..).map(|(ports, number)| (format!("n{number}"), ports));
-    let bootstrap: Vec<_> = nodes().map(|(name, ports)| (name, addr(ports[1]))).collect();
+    let bootstrap: Vec<_> = nodes().map(|(name, ports)| (name, addr(LOOPBACK, ports[1]))).collect();
     let config = |(name, ports): (String, &[u16])| {
         let mut config = Config::new(&name, dir.join(&name));
-        config.client_addr = addr(ports[0]);
-        config.peer_addr = addr(ports[1]);
-        config.http_addr = addr(ports[2]);
+        config.client_addr = addr(args.listen, ports[0]);
+        config.peer_addr = addr(LOOPBACK, ports[1]);
+        config.http_addr = addr(args.listen, ports[2]);
+        config.insecure = args.insecure;
         config.bootstrap = bootstrap.clone();
         config
     };

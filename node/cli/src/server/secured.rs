@@ -2,6 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -48,16 +49,17 @@ impl Secured {
     }
 
     /// Has a node encrypt its connections, and admit nobody but the administrator.
-    pub(super) fn apply(&self, config: &mut Config) -> Result<(), Failure> {
+    pub(super) fn apply(&self, config: &mut Config, host: IpAddr) -> Result<(), Failure> {
+        let (mut stem, mut hosts) = (config.name.clone(), HOSTS.map(str::to_owned).to_vec());
+        // A certificate from an earlier start does not name this address.
+        if !hosts.contains(&host.to_string()) {
+            stem = format!("{stem}-{host}").replace([':', '.'], "-");
+            hosts.push(host.to_string());
+        }
         let file = |name: &str| self.certificates.join(name);
-        let (cert, key) = (file(&format!("{}.crt", config.name)), file(&format!("{}.key", config.name)));
+        let (cert, key) = (file(&format!("{stem}.crt")), file(&format!("{stem}.key")));
         if !cert.exists() {
-            tls::sign(
-                &self.certificates,
-                (&config.name, std::slice::from_ref(&config.name)),
-                Some(&HOSTS.map(str::to_owned)),
-                DAYS,
-            )?;
+            tls::sign(&self.certificates, (&stem, std::slice::from_ref(&config.name)), Some(&hosts), DAYS)?;
         }
         let identity = Identity { cert, key };
         config.tls = Some(config::Tls { identity, client_ca: None, peer_ca: file("ca.crt") });

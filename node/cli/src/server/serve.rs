@@ -69,8 +69,16 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let first_backup = first_backup.map(|place| Arc::new(move || place.read()) as _);
     let fetch_keys = Some(Arc::new(super::jwks::fetch) as _);
     let http_api = Some(quorate_http::routes as _);
-    let parts =
-        Components { transport, traces, first_backup, backups, fetch_keys, http_api, ..Components::system() };
+    let parts = Components {
+        transport,
+        traces,
+        first_backup,
+        backups,
+        fetch_keys,
+        http_api,
+        commit: crate::build_info::COMMIT,
+        ..Components::system()
+    };
     let recent = Arc::new(Recent { settings: settings.print() });
     let _watchdog = systemd::watchdog();
     let ended = loop {

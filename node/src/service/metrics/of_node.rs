@@ -8,7 +8,8 @@ use crate::shards::Shard;
 
 impl Service {
     pub(super) fn figures_of_node(&self, samples: &mut Samples) {
-        samples.add(&m::BUILD, &[env!("CARGO_PKG_VERSION")], 1);
+        let (commit, versions) = self.0.gathered.build;
+        samples.add(&m::BUILD, &[env!("CARGO_PKG_VERSION"), commit, &versions.range()], 1);
         if let Ok((me, _)) = self.member() {
             samples.add(&m::CLUSTER, &[&quorate_raft::hex(&me.cluster_id), &me.name], 1);
         }

@@ -1,5 +1,6 @@
 //! Metric samples, and the short-lived cache of queue metrics.
 
+use quorate_machine::Versions;
 use quorate_terms::histogram::Histogram;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -64,12 +65,19 @@ pub struct Gathered {
     /// What somebody was given last, and when. Others wait while it is gathered.
     pub(super) last: Mutex<Option<(Instant, Principal, Samples)>>,
     pub(super) subscriptions_max: usize,
+    /// The labels of the version metric.
+    pub(super) build: (&'static str, Versions),
 }
 
 impl Gathered {
     /// So many subscriptions have series of their own: the longest ones. Without a bound, whoever watches
     /// many clusters would pay for every queue of each.
     pub fn new(subscriptions_max: usize) -> Self {
-        Self { last: Mutex::default(), subscriptions_max }
+        Self { last: Mutex::default(), subscriptions_max, build: ("unknown", Versions::OWN) }
+    }
+
+    /// Sets the commit and the formats that the version metric shows.
+    pub(crate) fn of_build(self, commit: &'static str, versions: Versions) -> Self {
+        Self { build: (commit, versions), ..self }
     }
 }

@@ -53,7 +53,7 @@ macro_rules! metrics {
 }
 
 metrics! {
-    BUILD = "build_info", Gauge, "", &["version"], "Always 1; the label holds the Quorate version";
+    BUILD = "build_info", Gauge, "", &["version", "commit", "formats"], "Always 1; the labels hold the Quorate version, its commit and the data formats that it reads";
     CLUSTER = "cluster_info", Gauge, "", &["cluster_id", "node"], "Always 1; the labels hold the cluster id and node name. Nodes with different ids are in different clusters";
     READY = "ready", Gauge, "", &["check"], "1 if this /readyz check passes, otherwise 0";
     STREAMS = "streams", Gauge, "", &[], "Open producer, consumer and transaction streams";
