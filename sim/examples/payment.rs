@@ -1,13 +1,13 @@
-//! A payment workflow with a bug that only a leader change shows, and the same workflow without it.
+//! A payment workflow with a bug that needs a leader change to appear, and its fix.
 //!
-//! A shop puts orders into a queue; a cashier takes them out and charges the customer. The shop is impatient:
-//! it waits 300 ms for the receipt of an order. When none comes it cannot know whether the order was stored,
-//! because the leader may have been lost before it answered.
+//! A shop publishes orders to a queue, and a cashier consumes them and charges the customer. The shop waits
+//! 300 ms for each publish to be confirmed. After a timeout it cannot know whether the order was stored,
+//! because the leader may have failed before responding.
 //!
-//! - `broken` sends the order again from a new producer. If the first one was stored after all, the customer
-//!   pays twice.
-//! - `fixed` opens its producer session again by its name. The session says how many orders it has stored, so
-//!   the shop goes on with the first that is missing.
+//! - `broken` resends the order from a new producer. If the first attempt was stored, the customer pays
+//!   twice.
+//! - `fixed` reopens its producer session by name. The session reports how many orders it has stored, so the
+//!   shop resumes with the first missing one.
 //!
 //! ```text
 //! cargo run --manifest-path sim/Cargo.toml --example payment -- broken 100

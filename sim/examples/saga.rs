@@ -1,13 +1,10 @@
-//! An order in three steps, each a transaction: reserve, charge, ship. Workers are killed at random, nodes
-//! crash, the network parts; and every order reaches its end exactly once, with stock, states and queues in
-//! agreement.
+//! An order saga of three transactions: reserve, charge and ship. Despite worker kills, node crashes and
+//! network partitions, every order completes exactly once, and stock, statuses and queues stay consistent.
 //!
-//! Each step acknowledges the message of the step before, writes the order's new status and publishes the
-//! message of the next step: in one entry of the log. A worker that dies before has done nothing, one
-//! that dies after has done everything.
+//! Each step acknowledges the previous step's message, writes the order's status and publishes the next
+//! step's message in a single log entry. A worker that crashes has done either all of that or none of it.
 //!
-//! With `broken` a step acknowledges, writes and publishes one after the other, as it would be done
-//! elsewhere.
+//! The `broken` variant uses three separate calls instead of a transaction.
 //!
 //! ```text
 //! cargo run --manifest-path sim/Cargo.toml --example saga -- fixed 100

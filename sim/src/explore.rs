@@ -1,4 +1,4 @@
-//! Many seeds of a test of your own, each in a process of its own.
+//! Runs a user-defined simulation over a range of seeds, one process per seed.
 
 use std::ops::Range;
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -11,11 +11,11 @@ use crate::simulation::Failure;
 const SEED: &str = "QUORATE_SIM_SEED";
 const LOOK: Duration = Duration::from_millis(2);
 
-/// Runs `test` with every seed and says which of them fail first. To see one seed again, set
-/// `QUORATE_SIM_SEED` to it.
+/// Runs `test` for each seed until one fails, and prints the lowest failing seed. Set `QUORATE_SIM_SEED` to
+/// rerun a single seed.
 ///
-/// It starts the program again for each seed, with the same arguments: call it from `main`, before anything
-/// else happens. Ends with 0 if all seeds passed, 1 if one failed, 2 if the program cannot be started.
+/// Each seed re-executes the current binary with the same arguments, so call this at the start of `main`. The
+/// exit code is 0 if all seeds pass, 1 if one fails, and 2 if they cannot be run.
 pub fn explore(seeds: Range<u64>, test: impl FnOnce(u64) -> Result<(), Failure> + Send) -> ExitCode {
     if let Ok(seed) = std::env::var(SEED) {
         let Ok(seed) = seed.parse() else {

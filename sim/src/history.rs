@@ -1,7 +1,7 @@
-//! What the clients did and saw, in the order in which it happened.
+//! The chronological record of client calls, responses and deliveries.
 //!
-//! Everything runs in one thread, so the order of the events is the order of real time: an operation whose
-//! return stands before another's invocation was over before that one began.
+//! The simulation is single-threaded, so event order is real-time order: if one operation's return precedes
+//! another's invocation, the two did not overlap.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -13,32 +13,31 @@ use quorate_client::{
 
 use crate::interpose;
 
-/// Names an operation; also its place among all operations.
+/// Identifies an operation by its index in invocation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OpId(pub u64);
 
-/// Who acts: a client's host in one of its lives, and one of the sessions in it.
+/// Identifies an actor within one incarnation of a client process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Who {
-    /// The host, from 0.
+    /// The zero-based index of the client host.
     pub client: usize,
-    /// How often its process was started.
+    /// How many times the client process has started.
     pub life: u32,
-    /// The actor within it, from 0.
+    /// The zero-based index of the actor in that process.
     pub actor: u32,
 }
 
-/// What becomes of a lease, as a consumer asks for it. Delays in milliseconds; `None` leaves them to the
-/// subscription.
+/// How a consumer settles a lease. Durations are in milliseconds; `None` uses the subscription's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
-    /// Done.
+    /// Acknowledges the message.
     Ack,
-    /// Failed; ready again later.
+    /// Reports a failure, so that the message is redelivered after a delay.
     Retry(Option<u64>),
-    /// Given back, or put off for so many milliseconds.
+    /// Returns the message without counting a failure, optionally with a delay.
     Release(Option<u64>),
-    /// Still at work.
+    /// Extends the lease.
     Extend(Option<u64>),
 }
 
@@ -60,7 +59,7 @@ pub(crate) fn key(body: u64) -> u64 {
 pub struct Acked {
     /// The queue.
     pub queue: String,
-    /// The message.
+    /// The message's position.
     pub position: u64,
     /// The lease's token.
     pub token: u64,
@@ -77,7 +76,7 @@ pub struct Sent {
     pub bytes: usize,
 }
 
-/// What was asked for.
+/// A client request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Call {
     /// Creates a queue.
@@ -100,7 +99,7 @@ pub enum Call {
     OpenProducer {
         /// Its name.
         session: String,
-        /// How long it is remembered without use, in milliseconds.
+        /// The idle time after which the session expires, in milliseconds.
         ttl_ms: u64,
     },
     /// Publishes one message.
@@ -128,22 +127,22 @@ pub enum Call {
         /// How long its session outlives its stream, in milliseconds.
         session_timeout_ms: u64,
     },
-    /// Changes how many messages a consumer may hold. Has no answer of its own.
+    /// Changes how many messages a consumer may hold. It has no response.
     Credit {
         /// The queue.
         queue: String,
-        /// How many.
+        /// The new limit.
         credit: u32,
     },
     /// Settles one lease.
     Settle {
         /// The queue.
         queue: String,
-        /// The message.
+        /// The message's position.
         position: u64,
         /// The lease's token.
         token: u64,
-        /// What becomes of it.
+        /// The requested outcome.
         how: How,
     },
     /// Detaches a consumer.
@@ -151,29 +150,29 @@ pub enum Call {
         /// The queue.
         queue: String,
     },
-    /// Counts.
+    /// Reads a queue's statistics.
     Stat {
         /// The queue.
         queue: String,
     },
-    /// Looks at messages.
+    /// Reads messages without consuming them.
     Peek {
         /// The queue.
         queue: String,
-        /// From this position.
+        /// The first position to read.
         from: u64,
-        /// At most so many.
+        /// The maximum number of messages.
         count: u32,
         /// Only in this state; `None` means all that are not done.
         state: Option<MessageState>,
     },
-    /// Carries out a transaction that writes the key `t-` with this number, which no other transaction has.
+    /// Commits a transaction that writes the key `t-<number>`.
     Transact {
-        /// See above.
+        /// A number unique to this transaction.
         number: u64,
-        /// What it acknowledges, of queues that the history follows.
+        /// Its acknowledgements in queues that the history tracks.
         acks: Vec<Acked>,
-        /// What it publishes to such queues.
+        /// Its publishes to queues that the history tracks.
         sends: Vec<Sent>,
     },
     /// Reads a key of the KV.
@@ -195,63 +194,63 @@ pub enum Call {
         /// Its name.
         name: String,
     },
-    /// Lets another member lead.
+    /// Transfers leadership to another member.
     TransferLeader,
     /// Takes a backup.
     Backup,
-    /// Has a member work on its files.
+    /// Asks a member to scrub or compact its files.
     Upkeep {
         /// Its name.
         name: String,
-        /// False: it compacts them.
+        /// True to scrub, false to compact.
         scrubs: bool,
     },
-    /// Tells a member to let others lead, or that it may lead again.
+    /// Drains a member so that it avoids leadership, or undoes that.
     Drain {
         /// Its name.
         name: String,
-        /// False: it may lead again.
+        /// True to drain, false to undo.
         drained: bool,
     },
-    /// Asks which versions the members read.
+    /// Reads the format versions that the members support.
     Version,
-    /// Asks for the next version.
+    /// Raises the cluster's format version.
     RaiseVersion,
     /// Asks every replica for its state.
     Status,
-    /// Something else about a queue, which only the replay of the log judges.
+    /// Any other queue operation. Only the log replay checks it.
     Manage {
         /// The queue.
         queue: String,
-        /// The verb's file.
+        /// The operation's name.
         verb: &'static str,
     },
 }
 
-/// How it ended.
+/// The result of a call.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// Done, and nothing to tell.
+    /// The call succeeded and returned no data.
     Done,
-    /// The queue is there; whether this call made it.
+    /// The queue was created or already existed.
     Created(Box<CreatedQueue>),
-    /// The producer session is open; the last sequence number it has published.
+    /// The producer session is open.
     Opened {
-        /// See above.
+        /// The session's last stored sequence number.
         last_seq: u64,
     },
     /// The message is stored.
     Receipt {
-        /// Where.
+        /// Its position in the queue.
         position: u64,
         /// Whether an earlier attempt had stored it.
         duplicate: bool,
     },
-    /// The transaction has happened.
+    /// The transaction committed.
     Transacted {
-        /// Of its key.
+        /// The version of the key that it wrote.
         version: u64,
-        /// Where its messages are, in the order of [`Call::Transact`]'s `sends`.
+        /// The positions of its messages, in the order of [`Call::Transact`]'s `sends`.
         positions: Vec<u64>,
     },
     /// See [`Call::GetKv`].
@@ -268,35 +267,35 @@ pub enum Answer {
     Members(Members),
     /// See [`Call::Status`].
     Status(Vec<ReplicaStatus>),
-    /// A whole backup.
+    /// The backup is complete.
     BackedUp {
-        /// The last entry whose effects it has.
+        /// The index of the last log entry that it includes.
         index: u64,
-        /// Of its rows.
+        /// The digest of its rows.
         digest: [u8; 16],
     },
-    /// A backup that the node called complete and the reader refused; why.
+    /// The node reported a complete backup, but reading it failed with this error.
     BadBackup(String),
-    /// Refused, for the reason of this name: it has had no effect.
+    /// The call was rejected for this reason and had no effect.
     Refused(String),
-    /// There was nobody to do it: it has had no effect.
+    /// No node could serve the call, so it had no effect.
     NotDone(String),
-    /// It may or may not have had, or still have, its effect.
+    /// The outcome is unknown: the call may have taken effect, or may still do so.
     Unknown(String),
 }
 
-/// One thing that happened.
+/// The content of an [`Event`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum What {
     /// A call began.
     Invoke(OpId, Call),
     /// A call ended. A call that never ends has an unknown outcome.
     Return(OpId, Answer),
-    /// A consumer was handed a message.
+    /// A consumer received a message.
     Delivered {
         /// The queue.
         queue: String,
-        /// The message.
+        /// The message's position.
         position: u64,
         /// Its lease's token.
         token: u64,
@@ -304,21 +303,21 @@ pub enum What {
         attempt: u32,
         /// The number in its body.
         body: u64,
-        /// Length of the body, in bytes; 0 if the body is not what a publisher of this run makes.
+        /// Length of the body, in bytes, or 0 if the body is corrupt.
         bytes: usize,
     },
-    /// Something else that a reader of the history wants to know: a fault, a death, a new life.
+    /// An annotation, such as a fault, a crash or a restart.
     Note(String),
 }
 
 /// An event.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
-    /// When, since the start.
+    /// The simulated time since the start of the run.
     pub at: Duration,
-    /// Who; `None` for the world.
+    /// The actor, or `None` for an event of the simulator itself.
     pub who: Option<Who>,
-    /// What.
+    /// The event's content.
     pub what: What,
 }
 
@@ -346,7 +345,7 @@ pub struct History {
 }
 
 impl History {
-    /// A call begins.
+    /// Records the start of a call.
     pub fn invoke(&self, who: Who, call: Call) -> OpId {
         let op = OpId(*self.ops.borrow());
         *self.ops.borrow_mut() += 1;
@@ -354,17 +353,17 @@ impl History {
         op
     }
 
-    /// A call ends.
+    /// Records the result of a call.
     pub fn complete(&self, who: Who, op: OpId, answer: Answer) {
         self.push(Some(who), What::Return(op, answer));
     }
 
-    /// Anything else that a client saw.
+    /// Records another client observation, such as a delivery.
     pub fn saw(&self, who: Who, what: What) {
         self.push(Some(who), what);
     }
 
-    /// Something that happened to the world.
+    /// Records an annotation that belongs to no client.
     pub fn note(&self, note: impl Into<String>) {
         self.push(None, What::Note(note.into()));
     }
@@ -375,22 +374,22 @@ impl History {
         self.events.borrow_mut().push(event);
     }
 
-    /// How many events there are.
+    /// Returns the number of events.
     pub fn len(&self) -> usize {
         self.events.borrow().len()
     }
 
-    /// Whether nothing has happened.
+    /// Whether the history has no events.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many calls have begun.
+    /// Returns the number of calls started.
     pub fn calls(&self) -> u64 {
         *self.ops.borrow()
     }
 
-    /// Looks at the events.
+    /// Calls `look` with the events recorded so far.
     pub fn look<T>(&self, look: impl FnOnce(&[Event]) -> T) -> T {
         look(&self.events.borrow())
     }

@@ -1,5 +1,7 @@
-//! Deterministic simulation of Quorate: real nodes and real clients in one thread, with their network, disks
-//! and clocks under one seed.
+//! Deterministic simulation of Quorate. Real nodes and clients run in one thread, and a seed controls their
+//! network, disks and clocks.
+//!
+//! To test your own application, build a [`Simulation`] and run it over many seeds with [`explore()`].
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

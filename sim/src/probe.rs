@@ -1,4 +1,5 @@
-//! What answers at the points in the product's code while a simulation runs.
+//! Implements the simulation hooks in node and client code: `buggify` decisions, injected bugs, reports of
+//! applied entries, and CPU and memory accounting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

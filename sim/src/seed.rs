@@ -1,7 +1,6 @@
-//! Choices that follow from a seed.
+//! The simulator's seeded random number generator (SplitMix64).
 //!
-//! SplitMix64: small, fast, and every stream is named, so that one more choice in one place changes none
-//! elsewhere.
+//! Each named stream is independent, so an extra draw in one component does not affect the others.
 
 /// The output function of SplitMix64.
 pub(crate) fn mix(state: u64) -> u64 {
@@ -10,55 +9,55 @@ pub(crate) fn mix(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A stream of choices.
+/// A deterministic random number generator.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The stream of that name under a seed.
+    /// Creates a generator for `seed`. Different `stream` names give independent sequences.
     pub fn new(seed: u64, stream: &str) -> Self {
         Rng(mix(seed ^ twox_hash::XxHash3_64::oneshot(stream.as_bytes())))
     }
 
-    /// A stream of its own for a part of the work.
+    /// Derives an independent generator from this one.
     pub fn fork(&mut self) -> Self {
         Rng(self.next())
     }
 
-    /// 64 bits.
+    /// Returns 64 random bits.
     #[allow(clippy::should_implement_trait)] // it never ends, so it is no iterator
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         mix(self.0)
     }
 
-    /// A number below `end`, which is at least 1.
+    /// Returns a number in `0..end`. `end` must be at least 1.
     pub fn below(&mut self, end: u64) -> u64 {
         // Widening multiply: the bias is below 2^-32 for every range used here.
         ((u128::from(self.next()) * u128::from(end)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns true with probability `percent` / 100.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// True in `n` of 10,000 cases.
+    /// Returns true with probability `n` / 10,000.
     pub fn per_10_000(&mut self, n: u64) -> bool {
         self.below(10_000) < n
     }
 
-    /// One of them. `of` has at least one.
+    /// Returns a random element of `of`, which must not be empty.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len() as u64) as usize]
     }
 
-    /// A number between `low` and `high` whose order of magnitude is evenly spread. `low` is at least 1.
+    /// Returns a roughly log-uniform number between `low` and `high`. `low` must be at least 1.
     pub fn magnitude(&mut self, low: u64, high: u64) -> u64 {
         let (mut top, mut steps) = (low, 0);
         while top < high {
@@ -70,14 +69,14 @@ impl Rng {
         self.between(from.min(high), (from * 2 - 1).min(high))
     }
 
-    /// Puts `items` into any order.
+    /// Shuffles `items` in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for i in (1..items.len()).rev() {
             items.swap(i, self.below(i as u64 + 1) as usize);
         }
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for part in bytes.chunks_mut(8) {
             part.copy_from_slice(&self.next().to_le_bytes()[..part.len()]);

@@ -1,4 +1,4 @@
-//! A simulated cluster for tests of your own.
+//! The public API for testing an application against a simulated cluster.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -18,11 +18,11 @@ use crate::seed::Rng;
 use crate::violation::Violation;
 use crate::world::{ClientHost, World};
 
-/// A simulated cluster and the programs that use it.
+/// A simulated cluster and the client programs that run against it.
 ///
-/// Nodes and client are the real ones. The run follows from the seed alone: time, network, disks, crashes,
-/// and the order in which things happen. One simulation per process, since the clock and the randomness of
-/// the thread belong to it: [`explore`](crate::explore) runs many.
+/// Nodes and clients run production code. The seed determines timing, network and disk behaviour, crashes and
+/// task order. A simulation takes over the clock and randomness, so run only one per process. Use
+/// [`explore`](crate::explore) to run many seeds.
 pub struct Simulation {
     seed: u64,
     nodes: usize,
@@ -47,23 +47,24 @@ enum End {
     Failed(String),
 }
 
-/// Why a simulation did not end well.
+/// The reason why a simulation failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The program of this name returned an error.
+    /// A client program returned an error.
     Program {
-        /// Whose.
+        /// The program's name.
         name: String,
-        /// What it returned.
+        /// The error message.
         error: String,
     },
-    /// These programs were not done when the simulated time was up.
+    /// The named programs did not finish within the simulated time limit.
     OutOfTime(Vec<String>),
-    /// Quorate broke a promise.
+    /// Quorate violated one of its guarantees.
     Promise(Violation),
-    /// Something panicked.
+    /// A node or client program panicked.
     Panic(String),
-    /// The program does not say `quorate_sim::interpose!();`, or the disks found no room.
+    /// The binary does not invoke `quorate_sim::interpose!()`, or the temporary directory could not be
+    /// created.
     Setup(String),
 }
 
@@ -80,7 +81,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// What a program gets to work with.
+/// Gives a client program access to the cluster, simulated time and seeded randomness.
 #[derive(Clone)]
 pub struct Context {
     host: Rc<ClientHost>,
@@ -88,7 +89,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// A client of the cluster whose calls end after `timeout`, which is more than zero, at the latest.
+    /// Creates a client whose calls time out after `timeout`.
     ///
     /// # Errors
     /// [`quorate_client::Error::Config`] if the timeout is zero.
@@ -96,25 +97,25 @@ impl Context {
         self.host.connect(timeout)
     }
 
-    /// How often the program was started, this time included. A program that was killed starts again from its
-    /// beginning; only what it shares outside the simulation, as its database would be, is still there.
+    /// Returns how many times the program has started, including this time. A killed program restarts from
+    /// the beginning, and only state kept outside the simulation survives.
     pub fn life(&self) -> u32 {
         self.host.lives()
     }
 
-    /// Time since the start of the simulation.
+    /// Returns the simulated time since the start of the run.
     pub fn now(&self) -> Duration {
         interpose::elapsed()
     }
 
-    /// Choices that follow from the seed.
+    /// Returns a seeded random number in `0..below`, or 0 if `below` is 0.
     pub fn choose(&self, below: u64) -> u64 {
         self.rng.borrow_mut().below(below.max(1))
     }
 }
 
 impl Simulation {
-    /// Three nodes, no faults, five simulated minutes.
+    /// Creates a simulation with three nodes, no faults and a limit of five simulated minutes.
     pub fn new(seed: u64) -> Self {
         Simulation {
             seed,
@@ -126,14 +127,14 @@ impl Simulation {
         }
     }
 
-    /// How many nodes the cluster has: 1 to 7.
+    /// Sets the number of nodes, clamped to `1..=7`.
     #[must_use]
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes.clamp(1, 7);
         self
     }
 
-    /// Lets faults of these kinds happen for the first `time`, drawn from the seed. Afterwards all is healed.
+    /// Injects random faults of the given kinds until `time` has elapsed, then heals the cluster.
     #[must_use]
     pub fn faults(mut self, kinds: &[Kind], time: Duration) -> Self {
         self.kinds = kinds.to_vec();
@@ -141,14 +142,14 @@ impl Simulation {
         self
     }
 
-    /// The programs have to be done within this much simulated time.
+    /// Sets the simulated time within which all programs must finish.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// A program on a host of its own. It is done when it returns; an error fails the simulation.
+    /// Adds a client program on its own host. If it returns an error, the simulation fails.
     #[must_use]
     pub fn program<F, Fut, E>(self, name: impl Into<String>, work: F) -> Self
     where
@@ -159,8 +160,8 @@ impl Simulation {
         self.mortal_program(name, 0, work)
     }
 
-    /// Like [`program`](Simulation::program), and killed in `percent` of the simulated seconds in which
-    /// faults may happen. Each time it starts again from its beginning a little later.
+    /// Like [`program`](Simulation::program), but the program has a `percent` chance of being killed in each
+    /// simulated second of the fault period. It restarts from the beginning within three seconds.
     #[must_use]
     pub fn mortal_program<F, Fut, E>(mut self, name: impl Into<String>, percent: u64, work: F) -> Self
     where
@@ -176,12 +177,11 @@ impl Simulation {
         self
     }
 
-    /// Runs until every program is done. On a thread that nothing has run on before, as
-    /// [`explore`](crate::explore) does it; otherwise what was there before is part of what the run follows
-    /// from.
+    /// Runs until every program has finished and the fault period is over. For a reproducible run, call this
+    /// on a new thread, as [`explore`](crate::explore) does.
     ///
     /// # Errors
-    /// The first thing that went wrong: a program's error, time that ran out, a promise that Quorate broke.
+    /// The first [`Failure`], such as a program error, a timeout or a violated guarantee.
     pub fn run(self) -> Result<(), Failure> {
         interpose::arm(self.seed).map_err(|e| Failure::Setup(e.to_string()))?;
         let scratch = crate::scratch().map_err(|e| Failure::Setup(e.to_string()))?;

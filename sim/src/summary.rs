@@ -1,4 +1,4 @@
-//! What a run says at its end, for people and for the sweep.
+//! The verdict and statistics of a run, in human-readable and serializable form.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::violation::{Sort, Violation};
 
-/// How a run ended; also the exit code of `quorate-sim run`.
+/// The outcome of a run, which determines the exit code of `quorate-sim run`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Every check passed, and enough was checked.
     Clean,
-    /// Nothing was found, in a run of which too little was checked.
+    /// No violation was found, but too little was checked for the run to pass.
     Unjudged,
-    /// Something happened that must never happen.
+    /// A safety property was violated.
     Safety,
-    /// Something did not happen in time.
+    /// The cluster did not make progress in time.
     Liveness,
     /// The product or the simulator panicked or was killed.
     Crash,
@@ -26,8 +26,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// 0 clean, 10 safety, 11 liveness, 12 crash, 13 not deterministic, 14 not judged. 2 is left to a wrong
-    /// command line.
+    /// Returns the exit code: 0 clean, 10 safety, 11 liveness, 12 crash, 13 nondeterminism, 14 unjudged. Code
+    /// 2 is reserved for usage errors.
     pub fn exit_code(self) -> u8 {
         match self {
             Verdict::Clean => 0,
@@ -39,7 +39,7 @@ impl Verdict {
         }
     }
 
-    /// The verdict of a process that ended with this code; a signal has none.
+    /// Converts an exit code to a verdict. Pass `None` for a process killed by a signal.
     pub fn from_exit_code(code: Option<i32>) -> Self {
         match code {
             Some(0) => Verdict::Clean,
@@ -53,7 +53,7 @@ impl Verdict {
 }
 
 impl Verdict {
-    /// Whether it says something about the product.
+    /// Whether the run was conclusive.
     pub fn is_judged(self) -> bool {
         !matches!(self, Verdict::Unjudged | Verdict::Crash)
     }
@@ -72,46 +72,46 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// How often each thing of a kind happened.
+/// Counters by name.
 pub type Counts = BTreeMap<String, u64>;
 
-/// The figures of a run.
+/// The statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Figures {
     /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
-    /// Real time, in milliseconds. Not part of what two runs of a seed share.
+    /// Wall-clock time, in milliseconds. It varies between runs of the same seed.
     pub real_ms: u64,
     /// Entries of the committed log.
     pub entries: u64,
-    /// Writes whose answers were held against the log.
+    /// Writes checked against the log.
     pub writes: u64,
-    /// Reads whose answers were held against the model.
+    /// Reads checked against the reference model.
     pub reads: u64,
-    /// Messages handed to consumers, held against the log.
+    /// Deliveries checked against the log.
     pub deliveries: u64,
-    /// Scans of a whole state.
+    /// Full scans of a node's state.
     pub scans: u64,
-    /// Rows of nodes that were compared with the log's in the end.
+    /// State rows compared with the log replay at the end of the run.
     pub rows: u64,
-    /// What each check that knows only what clients saw had to look at.
+    /// The number of items that each black-box check examined.
     pub by_check: Counts,
-    /// The most that a component of a host held, in bytes.
+    /// Peak memory use by component, in bytes.
     pub held: Counts,
     /// The most rows that an entry touched.
     pub rows_most: u64,
-    /// Calls by verb.
+    /// Calls by operation.
     pub calls: Counts,
-    /// Answers by kind.
+    /// Responses by kind.
     pub answers: Counts,
     /// Faults by kind.
     pub faults: Counts,
-    /// Odd behaviour by site.
+    /// Activations of each `buggify` hook.
     pub odd: Counts,
 }
 
 impl Figures {
-    /// Adds those of another run.
+    /// Merges in the statistics of another run.
     pub fn add(&mut self, other: &Figures) {
         self.simulated_ms += other.simulated_ms;
         self.real_ms += other.real_ms;
@@ -141,26 +141,26 @@ impl Figures {
     }
 }
 
-/// A run, at its end.
+/// The result of a finished run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// How it ended.
+    /// The outcome.
     pub verdict: Verdict,
     /// The first violation, or why it crashed.
     pub reason: Option<String>,
-    /// The promise that was broken.
+    /// The violated guarantee, if any.
     pub promise: Option<String>,
-    /// The check that saw it.
+    /// The check that detected the violation.
     pub check: Option<String>,
-    /// How often the planted bug, if any, had its way.
+    /// How many times the injected bug, if any, was triggered.
     pub planted_hits: u64,
-    /// Identifies everything that happened, byte for byte.
+    /// A hash of the run's trace.
     pub trace: String,
-    /// Identifies the files on the nodes' disks at the end.
+    /// A hash of the nodes' files at the end of the run.
     pub data: String,
-    /// See [`Figures`].
+    /// The run's statistics.
     pub figures: Figures,
 }
 

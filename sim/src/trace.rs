@@ -1,4 +1,4 @@
-//! The trace of a run: what every part of the product and of the simulator says, with simulated time.
+//! Records the log events of nodes, clients and the simulator, with simulated timestamps.
 
 use std::fmt;
 use std::io::{self, BufWriter, Write};

@@ -1,29 +1,29 @@
-//! What a run can find.
+//! Describes a safety or liveness violation that a check found.
 
 use std::fmt;
 use std::time::Duration;
 
-/// What sort of promise was broken.
+/// The class of a violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Sort {
-    /// Something happened that must never happen.
+    /// An invariant was broken.
     Safety,
-    /// Something did not happen in time.
+    /// The cluster did not make progress in time.
     Liveness,
 }
 
-/// A broken promise.
+/// A violation of one of Quorate's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// What sort.
+    /// Whether it concerns safety or liveness.
     pub sort: Sort,
-    /// The promise, as `P1` to `P12`.
+    /// The guarantee's label in `docs/guarantees.md`, such as `P1`.
     pub promise: &'static str,
-    /// The check that saw it.
+    /// The name of the check that detected it.
     pub check: &'static str,
-    /// What it saw.
+    /// A description of the violation.
     pub what: String,
-    /// When it was seen or, if that is known, when it happened.
+    /// The simulated time at which it occurred or, if that is unknown, was detected.
     pub at: Duration,
 }
 

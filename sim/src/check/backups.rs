@@ -1,5 +1,5 @@
-//! A backup has the rows that the nodes had after the entry that it names. Whether that entry is late enough
-//! is judged as for every read.
+//! Checks that a backup matches the replicated state at its log index. The linearizability check verifies
+//! that the index is recent enough.
 
 use super::log::CommittedLog;
 use super::report::Report;

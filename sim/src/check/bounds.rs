@@ -1,4 +1,4 @@
-//! P12: what a component holds in memory, and what an entry does, has a bound.
+//! Checks the limits on memory per component and on work per log entry (guarantee P12).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! B12: when all is healed and quiet, every running node has applied the same entries and holds the same
-//! rows, which are those of a replay of the log.
+//! Checks that replicas converge after faults end (check B12). Every running node must have applied the same
+//! entries, and its state must match a replay of the log.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
-//! What disks that hang or are full may do to a cluster: while the nodes see one another and nothing else is
-//! the matter, a leader in need hands over to one that is at ease, new bytes are refused where a majority is
-//! full, and no follower holds the log.
+//! Checks how an otherwise healthy cluster reacts to full or stalled disks. Within a deadline:
 //!
-//! Each is a state that may come about and may not last: it is looked at often, and counted from when it was
-//! first seen.
+//! - an affected leader transfers leadership to a healthy follower;
+//! - new data is rejected if a majority of disks is full;
+//! - the leader purges its log even if a follower lags.
+//!
+//! Each deadline starts when polling first detects the condition.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Since {
     }
 }
 
-/// See the module.
+/// Tracks how long each disk-related condition has lasted.
 #[derive(Default)]
 pub(super) struct Disks {
     ticks: u64,

@@ -1,4 +1,5 @@
-//! Nothing new is stored while every node has less room than its reserve: that is for what makes room (P11).
+//! Checks that no publish succeeds while every node's free disk space is below its reserve. The reserve is
+//! kept for operations that free space (guarantee P11).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

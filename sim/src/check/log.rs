@@ -1,5 +1,5 @@
-//! The committed log is one, and so is the state after each of its entries: whatever a node applies, in
-//! whichever of its lives, is what every other node applied at that index, with the same digest after it.
+//! Checks state machine safety: at each log index, all nodes apply the same entry and reach the same state
+//! digest, including after restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! An id belongs to one data directory for ever.
+//! Checks that no two data directories ever use the same member ID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const EVERY: u64 = 20;
 
 type Incarnation = [u8; 16];
 
-/// See the module.
+/// The data directory seen for each member ID.
 #[derive(Default)]
 pub(super) struct Ids {
     directories: BTreeMap<u64, Incarnation>,

@@ -1,5 +1,4 @@
-//! What a node holds in memory until its disk has taken it is bounded, also while the disk does not answer
-//! (P12).
+//! Checks that a node's buffer of pending disk writes stays bounded, even if the disk hangs (guarantee P12).
 
 use super::report::Report;
 use crate::world::{LOG_QUEUE_BYTES, World};

@@ -1,37 +1,37 @@
-//! The checks: what a run must never show, whatever was done to it.
+//! The invariant checks of a simulation run. Labels such as P6 refer to `docs/guarantees.md`.
 //!
-//! Two layers that do not trust each other. With the log: nodes must have applied one log to one state
-//! (`log`), which is the state that the model says it is (`replay`), and every answer must be the model's at
-//! the entry that carried it out (`witness`). Without it: the history alone must be possible (`blackbox`).
-//! Beside them the nodes are watched while they run (`state`, `members`, `disks`, `standing`) and compared
-//! row by row in the end (`convergence`); nothing in the log may be what the leader refuses (`validate`), and
-//! no schedule publishes twice for one time (`scheduled`), and no copy of a queue has a message twice or
-//! without those before it (`copied`).
+//! There are two independent layers. The first uses the Raft log: all nodes must apply the same entries
+//! (`log`), their state must match a reference model (`replay`), and so must every response
+//! (`linearizability`). The second uses only the history of client calls (`blackbox`).
+//!
+//! Other checks monitor running nodes (`state`, `members`, `disks`, `stalled_leader`), compare their final
+//! states (`convergence`), or scan the log for invalid commands and duplicate messages (`validate`,
+//! `scheduled`, `queue_copy`).
 
 mod backups;
 mod blackbox;
 mod bounds;
 mod convergence;
-mod copied;
+mod coverage;
 mod disks;
-mod facts;
+#[cfg(test)]
+mod fixtures;
 mod free_space;
-mod handed;
-mod judged;
+mod history_index;
+mod lease_expiry;
+mod linearizability;
 mod log;
+mod log_effects;
 mod members;
 mod memory;
-mod past;
-mod permitted;
+mod permissions;
+mod queue_copy;
 mod replay;
 mod report;
 mod scheduled;
 mod stalled_leader;
 mod state;
-#[cfg(test)]
-mod story;
 mod validate;
-mod witness;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ use std::time::Duration;
 use quorate_simpoint::{Applied, Component};
 
 pub(crate) use bounds::Bounds;
-pub(crate) use judged::{Judged, is_little};
+pub(crate) use coverage::{Judged, is_little};
 
 use crate::history::History;
 use crate::probe::Held;
@@ -79,7 +79,7 @@ pub(crate) struct Checker {
     standing: stalled_leader::StalledLeader,
     disks: disks::Disks,
     report: report::Report,
-    witnessed: witness::Checked,
+    witnessed: linearizability::Checked,
     finished: bool,
     by_check: Counts,
     rows: u64,
@@ -101,7 +101,7 @@ impl Checker {
             standing: stalled_leader::StalledLeader::default(),
             disks: disks::Disks::default(),
             report: report::Report::default(),
-            witnessed: witness::Checked::default(),
+            witnessed: linearizability::Checked::default(),
             finished: false,
             by_check: Counts::new(),
             held: Counts::new(),
@@ -149,7 +149,7 @@ impl Checker {
     pub(crate) fn finish(&mut self, world: &World) {
         self.tick(world);
         validate::check(&self.log, &mut self.report);
-        permitted::check(&self.log, &mut self.report);
+        permissions::check(&self.log, &mut self.report);
         let scheduled = self.replay.facts.scheduled.check(world.elapsed(), &mut self.report);
         self.by_check.insert("scheduled-once".to_owned(), scheduled);
         let copied = self.replay.facts.copied.check(world.elapsed(), &mut self.report);
@@ -162,18 +162,19 @@ impl Checker {
     fn look_back(&mut self) {
         let history = Rc::clone(&self.history);
         history.look(|events| {
-            let past = past::Past::of(events);
+            let past = history_index::Past::of(events);
             if self.replay.is_complete(&self.log) {
-                let (asked, checked) = witness::check(&past, &self.log, &self.replay.facts, &mut self.report);
+                let (asked, checked) =
+                    linearizability::check(&past, &self.log, &self.replay.facts, &mut self.report);
                 self.witnessed = checked;
-                witness::compare_reads(&self.log, &self.replay.facts, asked, &mut self.report);
-                let handed = handed::check(&past, &self.log, &self.replay.facts, &mut self.report);
+                linearizability::compare_reads(&self.log, &self.replay.facts, asked, &mut self.report);
+                let handed = lease_expiry::check(&past, &self.log, &self.replay.facts, &mut self.report);
                 self.by_check.insert("handed-over".to_owned(), handed);
             }
             self.by_check.insert("backup".to_owned(), backups::check(events, &self.log, &mut self.report));
             blackbox::check(&past, &mut self.report);
             self.shortages.check(events, &mut self.report);
-            self.by_check.append(&mut judged::by_check(&past));
+            self.by_check.append(&mut coverage::by_check(&past));
         });
     }
 

@@ -1,6 +1,5 @@
-//! The committed log, carried out once more by the checker: by the machine on a store in memory, and by the
-//! naive model in lockstep. Nodes must have the reference's digests, and the reference must answer as the
-//! model does.
+//! Replays the committed log through an in-memory state machine and a simple reference model, in lockstep.
+//! Both must return the same results, and every node's state digests must match the replay.
 
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use quorate_machine::{MemoryStore, apply_as, check, read};
 use quorate_model::compare;
 use quorate_model::naive::Naive;
 
-use super::facts::Facts;
 use super::log::{CommittedLog, hex};
+use super::log_effects::Facts;
 use super::report::Report;
 use crate::world::NEXT;
 
@@ -25,7 +24,7 @@ const WORK: &str = "work";
 /// the log.
 const ROWS_PER_ENTRY: u64 = 256;
 
-/// See the module.
+/// The in-memory state machine and the reference model that replay the log.
 #[derive(Default)]
 pub(super) struct Replay {
     store: MemoryStore,
@@ -161,7 +160,7 @@ mod tests {
     use quorate_machine::command::{CreateQueue, DeleteQueue, Op, Settings};
 
     use super::*;
-    use crate::check::story::Written;
+    use crate::check::fixtures::Written;
 
     fn create(name: &str) -> Op {
         let settings = Settings::default();

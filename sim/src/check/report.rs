@@ -1,4 +1,4 @@
-//! Where the checks put what they find.
+//! Collects the violations that the checks find.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! P6 for schedules: a time has one message, whoever led the cluster then and whoever changed the schedule
-//! meanwhile. Looked at in what the log says was published.
+//! Checks in the committed log that a schedule never publishes twice for the same due time, despite leader
+//! changes and schedule updates (guarantee P6).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

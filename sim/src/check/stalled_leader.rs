@@ -1,5 +1,5 @@
-//! A leader whose own log stands still lets another one lead (P8): it must not go on for long, with what the
-//! others store.
+//! Checks that a leader whose log writes stall gives up leadership, instead of continuing to commit through
+//! its followers (guarantee P8).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What must hold of every running node at every moment: nothing goes back, and the marks of log and
-//! state stand in their order. Now and then a node's whole state is checked.
+//! Checks invariants of running nodes: progress never moves backwards, and the indexes of the log and the
+//! state machine stay consistent. It also periodically verifies one node's entire state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ struct Marks {
     last: u64,
 }
 
-/// See the module.
+/// The last observation of each node, for comparison with the next.
 #[derive(Default)]
 pub(super) struct Watch {
     /// The current life of each node.

@@ -1,6 +1,5 @@
-//! What a client says that no state can make right costs no entry: the leader refuses it before it proposes
-//! anything. Neither does an entry grow longer than peers take, nor one of several commands than a proposer
-//! packs.
+//! Checks that the leader rejects invalid requests before proposing them, and that log entries stay within
+//! the size limits for replication and batching.
 
 use quorate_machine::limits::ENTRY_BYTES_MAX;
 use quorate_machine::versions;

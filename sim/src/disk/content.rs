@@ -1,4 +1,4 @@
-//! What the medium holds of a file, and what is on its way there.
+//! Tracks the durable bytes and the unsynced writes of one simulated file.
 
 use crate::seed::Rng;
 
@@ -46,7 +46,7 @@ impl Bytes {
     }
 }
 
-/// See the module.
+/// A file's durable bytes and unsynced writes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Content {
     pub(super) durable: Bytes,

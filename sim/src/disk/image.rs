@@ -1,4 +1,4 @@
-//! What is on a disk after a crash.
+//! The contents of a simulated disk after a crash.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! One disk.
+//! One simulated disk: tracks writes and syncs to its files and injects I/O faults.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::content::{Change, Content, SECTOR};
 use super::crash::{self, Inode, Synced, list};
-use super::trouble::{BATCH, BLOCK, Failure, Trouble};
+use super::fault_settings::{BATCH, BLOCK, Failure, Trouble};
 use super::{Image, Loss, Space, Work, image, pages, path_of};
 use crate::seed::Rng;
 

@@ -1,26 +1,25 @@
-//! The simulated disks: what of a node's files would still be there after the power failed.
+//! Simulated disks, which track the data that would survive a power failure.
 //!
-//! The files are real, so that LMDB can map them; they show what the page cache would show. Beside each
-//! stands what the medium holds: the bytes of the last sync, and the writes since then. A write through a
-//! descriptor opened with `O_DSYNC` (LMDB's meta page) reaches the medium by itself and takes nothing else
-//! along. A name is on the medium once its directory was synced.
+//! The files are real, so that LMDB can map them, and play the role of the page cache. For each file the
+//! simulator also keeps the last synced contents and all later writes. An `O_DSYNC` write (LMDB's meta page)
+//! is durable at once but flushes no other write. A file name is durable once its directory is synced.
 
 mod content;
 mod crash;
 mod image;
 mod medium;
 
+mod fault_settings;
 pub mod oracle;
 pub(crate) mod pages;
 mod space;
-mod trouble;
 
 pub(crate) use content::Bytes;
+pub(crate) use fault_settings::{Failure, Trouble, Turn};
 pub(crate) use image::Image;
 pub use image::Loss;
 pub(crate) use medium::Medium;
 pub(crate) use space::Space;
-pub(crate) use trouble::{Failure, Trouble, Turn};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,6 +1,5 @@
-//! The disk model against a naive one: random operations on real files, then a crash.
-//!
-//! The naive model keeps the whole story of each file and works out what must be there from its beginning.
+//! Differential test of the simulated disk: runs random file operations, crashes, and compares the result
+//! with a simple model that replays each file's full history.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,8 +1,7 @@
-//! Where in an LMDB file the values are.
+//! Locates the stored values in an LMDB file, so that corruption faults can target only those.
 //!
-//! The simulator damages values only. LMDB trusts its own pages: with a broken tree it follows wild pointers,
-//! and that would end the simulator's process, which is the same as that of all nodes. What a node makes of a
-//! broken tree is for tests with real processes; here every check above LMDB is put to work.
+//! LMDB does not validate its B-tree pages, so corrupting them could crash the whole simulator. Tests with
+//! real processes cover that case.
 
 use std::ops::Range;
 

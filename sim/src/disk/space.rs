@@ -1,4 +1,4 @@
-//! How much room a disk has.
+//! Free-space accounting for a simulated disk.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -1,4 +1,4 @@
-//! Scheduled backups while leaders crash and the store fails, then a restore of the newest one.
+//! Runs scheduled backups while leaders crash and the backup store fails, then restores the newest backup.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use quorate_node::backups::{BackupBytes, BackupStore, Schedule};
 use quorate_storage::backup::{Reader, Summary};
 
+use super::harness::{NODES, Outcome, Stage, ms};
 use super::restore::{self, Kept};
-use super::stage::{NODES, Outcome, Stage, ms};
 use crate::disk::Loss;
 
 const EVERY: Duration = Duration::from_secs(5);

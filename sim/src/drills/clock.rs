@@ -1,8 +1,8 @@
-//! All nodes start again, one of them a year ahead or behind. Time is that of the other two.
+//! Restarts all nodes with one wall clock wrong by a year. Cluster time must follow the other two clocks.
 
 use quorate_client::ReplicaStatus;
 
-use super::stage::{NODES, Outcome, Stage};
+use super::harness::{NODES, Outcome, Stage};
 use crate::disk::Loss;
 
 const DAY_MS: i64 = 24 * 3_600_000;

@@ -1,6 +1,6 @@
-//! Each node compacts its state, while bodies of the archive lie in its log.
+//! Compacts each node's state file while the bodies of archived messages are still stored in its log.
 
-use super::stage::{NODES, Outcome, Stage};
+use super::harness::{NODES, Outcome, Stage};
 use crate::disk::Loss;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

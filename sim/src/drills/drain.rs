@@ -1,6 +1,6 @@
-//! A drained node leaves leading to the others, also when their leaders die.
+//! Tests that a node drained for maintenance does not stay leader, even when other leaders crash.
 
-use super::stage::{Outcome, Stage, ms};
+use super::harness::{Outcome, Stage, ms};
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     let drained = stage.leader()?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::QueueSettings;
 
-use super::stage::{NODES, OPERATOR, Outcome, Stage, ms};
+use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 

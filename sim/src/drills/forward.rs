@@ -1,6 +1,7 @@
-//! The load reaches one node only, which forwards while the other two lead and fail.
+//! Tests request forwarding: clients can reach only one follower, while the other two nodes take turns
+//! leading and failing.
 
-use super::stage::{LOAD, NODES, Outcome, Stage};
+use super::harness::{LOAD, NODES, Outcome, Stage};
 use crate::disk::Loss;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

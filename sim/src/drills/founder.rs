@@ -1,8 +1,8 @@
-//! The first node of `--bootstrap` loses its disk, and asks the others who they are while they start. It has
-//! to join their cluster, and must not found another.
+//! Wipes the disk of the first `--bootstrap` node while its peers restart. It must rejoin their cluster
+//! instead of creating a new one.
 
+use super::harness::{NODES, Outcome, Stage, ms};
 use super::restore::back_up;
-use super::stage::{NODES, Outcome, Stage, ms};
 use crate::disk::Loss;
 
 /// The site at which a node answers its peers before its start has gone on.

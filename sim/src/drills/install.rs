@@ -1,8 +1,8 @@
-//! A follower needs a snapshot, and its power fails while that replaces its state.
+//! Cuts a follower's power while it installs a snapshot.
 
 use std::collections::BTreeSet;
 
-use super::stage::{Outcome, Stage, ms};
+use super::harness::{Outcome, Stage, ms};
 use crate::disk::Loss;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {

@@ -1,24 +1,24 @@
-//! Drills: an operator's work on a cluster under load, and the power fails in the middle of it.
+//! Drills: scripted scenarios that run an operational procedure under load, with power failures.
 //!
-//! A restore and a recovery lose what was acknowledged, which the checks of a seed's run take for the worst
-//! fault. So drills have a load of their own, whose books know how much may be lost (`books.rs`).
+//! Restores and forced recoveries may lose acknowledged writes, which the normal checks forbid. Drills
+//! therefore use their own workload, which knows how much loss is allowed (`orders.rs`).
 
 mod amqp;
 mod backups;
-mod books;
 mod clock;
 mod compact;
 mod drain;
 mod failover;
 mod forward;
 mod founder;
+mod harness;
 mod install;
+mod orders;
 mod recover;
 mod relocate;
 mod restore;
 mod revoke;
 mod snapshot;
-mod stage;
 mod stale;
 mod upgrade;
 mod year;
@@ -30,7 +30,7 @@ use quorate_simpoint::Bug;
 
 use crate::interpose;
 use crate::probe::Points;
-use stage::{Outcome, Stage};
+use harness::{Outcome, Stage};
 
 /// What is practised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

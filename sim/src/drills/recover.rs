@@ -1,8 +1,9 @@
-//! Two nodes are lost with orders that only they have. The third one goes on, and they join it empty.
+//! Tests recovery from a lost majority. Two nodes are destroyed with writes that the third lacks. The third
+//! is forced to continue alone, and they rejoin with empty disks.
 
 use quorate_client::Reason;
 
-use super::stage::{NODES, Outcome, Stage, ms};
+use super::harness::{NODES, Outcome, Stage, ms};
 use crate::disk::Loss;
 use crate::faults::leader;
 

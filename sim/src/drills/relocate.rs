@@ -1,6 +1,6 @@
-//! The nodes come back under other addresses: one by one, then all at once.
+//! Restarts the nodes with new addresses, first one at a time and then all at once.
 
-use super::stage::{NODES, Outcome, Stage};
+use super::harness::{NODES, Outcome, Stage};
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for moving in NODES.map(|node| node..node + 1).chain([NODES]) {

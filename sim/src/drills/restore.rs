@@ -1,8 +1,8 @@
-//! A backup, more work, the loss of all nodes, and a restore. The clients run on through all of it.
+//! Takes a backup, writes more data, destroys all nodes and restores the backup, while clients keep running.
 
 use bytes::Bytes;
 
-use super::stage::{NODES, Outcome, Stage, ms};
+use super::harness::{NODES, Outcome, Stage, ms};
 
 /// A backup, and what was acknowledged before it was asked for.
 pub(super) struct Kept {

@@ -1,4 +1,4 @@
-//! Bounds the time for which a stream outlives its revoked token (P13), in simulated time.
+//! Tests that revoking an access token closes its streams within the deadline (guarantee P13).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_client::{Grant, NewUser, Permission, QueueSettings, Start};
 
-use super::stage::{OPERATOR, Outcome, Stage, ms};
+use super::harness::{OPERATOR, Outcome, Stage, ms};
 use crate::world::{GUEST, ROOT, Seeded, token_of};
 
 const PROMISED: Duration = ms(2000);

@@ -1,8 +1,8 @@
-//! A node without a disk gets its snapshot over a link that never holds for as long as that takes.
+//! Tests that a wiped node receives a snapshot over a link that never stays up for a whole transfer.
 
 use bytes::Bytes;
 
-use super::stage::{NODES, Outcome, Stage, ms};
+use super::harness::{NODES, Outcome, Stage, ms};
 
 /// Bytes a second: the snapshot takes twelve seconds.
 pub(super) const RATE: u64 = 1 << 20;

@@ -1,4 +1,5 @@
-//! Clients that have lost a session or a lease without being told must not use it.
+//! Tests that a client stops using a replaced producer session or an expired lease, even if it missed the
+//! notification.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use quorate_client::{Client, Error, Reason, SubscriptionSettings};
 use tokio::time::sleep;
 
-use super::stage::{NODES, OPERATOR, Outcome, Stage, ms};
+use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 
 const QUEUE: &str = "stale";
 

@@ -1,9 +1,9 @@
-//! The next program on one node after the other, the former one again, and the next for good.
+//! Runs a rolling upgrade, rolls it back, then upgrades again and finalizes the new version.
 
 use quorate_client::Reason;
 use quorate_machine::Versions;
 
-use super::stage::{NODES, Outcome, Stage};
+use super::harness::{NODES, Outcome, Stage};
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     let own = Versions::OWN.writes;

@@ -1,8 +1,8 @@
-//! One cluster through many days of light load: a backup every week, an upgrade every month, a lost disk
-//! every quarter, and a restore half way.
+//! Simulates long-term operation under light load: weekly backups, monthly upgrades, a lost disk every
+//! quarter, and one restore halfway through.
 //!
-//! A day has some seconds of work, and its rest is skipped: wall clocks and replicated time move on, so
-//! sessions, leases, delays and times to live see whole days. Timers, such as heartbeats, do not.
+//! Each day runs for a few seconds, and then wall clocks and replicated time jump ahead. Sessions, leases,
+//! delays and TTLs therefore age by whole days, but timers such as heartbeats do not.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::time::Duration;
 use quorate_client::{Client, Error, Message, QueueSettings, Reason};
 use quorate_machine::Versions;
 
-use super::stage::{Outcome, Stage};
-use super::{books, restore, upgrade};
+use super::harness::{Outcome, Stage};
+use super::{orders, restore, upgrade};
 use crate::interpose::heap_bytes;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -67,7 +67,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
 async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
     let (reminders, note, kept) =
         (client.raw_queue("reminders"), format!("note/{day}"), DAY * KEPT_DAYS as u32 - DAY / 2);
-    let reminder = Message::new(books::body(day)).id(day.to_string()).delay(kept);
+    let reminder = Message::new(orders::body(day)).id(day.to_string()).delay(kept);
     let mut errand = client
         .transaction()
         .require_absent(&note)
@@ -76,7 +76,7 @@ async fn errands(client: Client, day: u64) -> Result<Outcome, Error> {
     let mut consumer = reminders.consumer().attach().await?;
     let due = tokio::time::timeout(Duration::from_millis(100), consumer.next()).await;
     if let Ok(Some(Ok(due))) = &due {
-        if due.value != books::body(day.saturating_sub(KEPT_DAYS)) {
+        if due.value != orders::body(day.saturating_sub(KEPT_DAYS)) {
             return Ok(Err("another reminder is due".into()));
         }
         errand = errand.ack(due);

@@ -1,4 +1,4 @@
-//! Clocks that jump, drift and strobe.
+//! Injects wall-clock faults: jumps, drift and rapid oscillation.
 
 use super::{Site, Work};
 use crate::plan::ClockFault;

@@ -1,5 +1,5 @@
-//! Shows, each on a world of its own, what becomes of one disk that hangs or runs full while a client
-//! publishes; and that it would be seen if what the product does about it were not done.
+//! Scripted scenarios in which one disk hangs or fills up while a client publishes. Each can also run with an
+//! injected bug, to prove that it detects incorrect handling.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Shows that a replica whose state is not that of the others is stopped while they go on, whether it leads
-//! or follows.
+//! Tests that a leader or follower whose state diverges is stopped while the other replicas continue.
 
 use std::cell::Cell;
 use std::path::Path;

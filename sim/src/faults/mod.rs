@@ -1,18 +1,17 @@
-//! Carries out a plan's faults.
+//! Injects the faults that a run's plan schedules.
 //!
-//! `Faults::step` begins and ends what is due, once per tick. A process that is down because of nobody's
-//! fault any more is started again a little later, as whoever runs a node would. Nodes that were damaged are
-//! counted: they are the only ones that may stay away.
+//! `Faults::step` starts and ends faults on each tick. Like a process supervisor, it restarts a stopped node
+//! once no fault keeps it down. Only nodes with damaged disks may fail to come back.
 //!
-//! Not among the faults: damage to LMDB's own pages, which would
-//! end the simulator's process (see `disk::pages`); and purges on demand, for which small logs stand in.
+//! No fault corrupts LMDB's B-tree pages, which would crash the simulator (see `disk::pages`). Log purges are
+//! triggered by small log limits instead of by a fault.
 
 mod clock;
 mod disk;
 pub mod disk_faults;
 pub mod divergence;
-mod ledger;
 mod network;
+mod outages;
 mod process;
 mod raft;
 pub mod reuse;
@@ -27,7 +26,7 @@ pub use {disk_faults as ill, divergence as astray};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub(crate) use ledger::Ledger;
+pub(crate) use outages::Ledger;
 
 use crate::history::History;
 use crate::plan::{Fault, Kind, Plan, Scheduled, Whom};
@@ -146,7 +145,7 @@ struct Active {
     work: Box<dyn Work>,
 }
 
-/// See the module.
+/// Starts and ends the faults of a plan.
 pub(crate) struct Faults {
     plan: Plan,
     began: Option<Duration>,
@@ -275,7 +274,7 @@ impl Faults {
             if phase == Phase::Running {
                 continue;
             }
-            let is_out = matches!(&phase, Phase::Ended(ended) if ledger::is_of_the_disk(ended.cause));
+            let is_out = matches!(&phase, Phase::Ended(ended) if outages::is_of_the_disk(ended.cause));
             if !(is_out && self.ledger.is_damaged(id)) {
                 found.push(self.ledger.not_back(world, id, &phase));
             }

@@ -1,4 +1,4 @@
-//! Orders to the nodes that an operator, or the product itself, would give now and then, given often.
+//! Triggers leadership transfers and snapshots far more often than normal operation would.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Shows, on a world of its own, that a node notices when its disk has lost the first batch of a segment that
-//! is used again. Among the writes that a plan loses, this one is too rare.
+//! Tests that a node detects a lost write of the first batch in a recycled log segment. Random faults rarely
+//! hit this case.
 //!
-//! The log has two means against it: the erase before that batch, and the summary after it. A run loses one
-//! of them, too, so that all depends on the other.
+//! The log has two safeguards: an erase before that batch, and a summary after it. Each run also drops one of
+//! those writes, to test the other safeguard alone.
 
 use std::path::Path;
 use std::rc::Rc;

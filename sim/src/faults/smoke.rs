@@ -1,5 +1,5 @@
-//! A small run of its own: a plan's faults, one client that asks for the state, and the question whether
-//! there is a leader again at the end.
+//! Smoke test for fault injection: runs a plan's faults while one client polls the cluster status, and checks
+//! that there is a leader at the end.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Shows, each on a world of its own, that a follower with little room keeps some of it and comes back; and
-//! that it would be seen if it did not.
+//! Tests that a follower low on disk space does not fill its disk, and later catches up. Each scenario can
+//! also run with an injected bug, to prove that it detects incorrect handling.
 
 use std::path::Path;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Shows that a node can die between a commit and its answer.
+//! Tests that the simulator can crash a node after it commits a request but before it responds.
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The clocks of an armed thread: they show the simulation's time and move only with its ticks.
+//! Intercepts `clock_gettime` so that the simulation thread sees simulated time.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -31,7 +31,7 @@ pub(crate) fn real_now() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Tells the simulation's time.
+/// Returns simulated time on the simulation thread.
 ///
 /// # Safety
 /// As clock_gettime(2).

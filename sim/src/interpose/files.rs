@@ -1,4 +1,4 @@
-//! Writes and syncs of files: shown to the simulated disks before they happen.
+//! Intercepts file writes and syncs, and reports them to the simulated disks before executing them.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};

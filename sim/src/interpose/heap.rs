@@ -1,4 +1,4 @@
-//! What the allocator has given out.
+//! Measures the heap usage of the simulator process.
 
 /// Bytes in use in the whole process: nodes, clients, and the simulated disks.
 pub(crate) fn heap_bytes() -> u64 {

@@ -1,12 +1,10 @@
-//! The system's clock, randomness and file writes, answered by the simulation.
+//! Intercepts libc calls for time, randomness and file writes to make runs deterministic.
 //!
-//! Libraries below the product ask libc directly: `HashMap` for its keys, `rand` for seeds, h2 for the time,
-//! LMDB for its writes. A binary that says [`interpose!`](crate::interpose!) defines those symbols itself, so
-//! that every one of these calls, from Rust and from C, comes here first. Only the thread that [`arm`]ed gets
-//! simulated answers; all others reach the system.
+//! Dependencies such as `HashMap`, `rand`, h2 and LMDB call libc directly. A binary that invokes
+//! [`interpose!`](crate::interpose!) overrides those symbols for both Rust and C code. Only the thread that
+//! called [`arm`] gets simulated results. Other threads reach the operating system.
 //!
-//! The symbols are defined by a macro in the binary, not in this library: merely depending on the library
-//! changes nothing.
+//! Depending on this library without invoking the macro overrides nothing.
 
 mod clock;
 mod files;
@@ -34,17 +32,18 @@ pub(crate) fn armed() -> bool {
     ARMED.get()
 }
 
-/// The binary does not define the symbols.
+/// The binary does not invoke [`interpose!`](crate::interpose!).
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "the clock and randomness of this program are the system's: put `quorate_sim::interpose!();` into its main file"
 )]
 pub struct NotInterposed;
 
-/// From now on this thread lives in the simulation of `seed`. Call it once, before anything draws randomness.
+/// Switches this thread to simulated time and to randomness derived from `seed`. Call it once, before the
+/// thread uses any randomness.
 ///
 /// # Errors
-/// [`NotInterposed`] if the program does not define the symbols.
+/// [`NotInterposed`] if the binary does not invoke [`interpose!`](crate::interpose!).
 pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     random::seed(seed);
     ARMED.set(true);
@@ -59,11 +58,11 @@ pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     Ok(())
 }
 
-/// Runs `work` where nothing has run before. The keys of hash maps and the seeds of generators are drawn once
-/// per thread, at their first use: on a used thread they would not follow from the seed.
+/// Runs `work` on a new thread. Hash map keys and random generators are seeded once per thread, so a run on a
+/// reused thread would not be reproducible.
 ///
 /// # Panics
-/// If `work` panics, or the system has no thread to give.
+/// If `work` panics or the thread cannot be spawned.
 #[allow(clippy::disallowed_methods)] // the one thread of a simulation
 pub(crate) fn on_a_fresh_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| match scope.spawn(work).join() {
@@ -72,8 +71,8 @@ pub(crate) fn on_a_fresh_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Defines the symbols that put a program's clock, randomness and file writes under the simulation. Once per
-/// program, in its main file.
+/// Overrides the libc functions for time, randomness and file writes so that the simulator controls them.
+/// Invoke it once, in the binary's main file.
 #[macro_export]
 macro_rules! interpose {
     () => {

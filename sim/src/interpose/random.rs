@@ -1,5 +1,5 @@
-//! Randomness from the seed: SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number
-//! generators", 2014).
+//! Replaces system randomness with a seeded SplitMix64 generator (Steele, Lea, Flood: "Fast splittable
+//! pseudorandom number generators", 2014).
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -26,7 +26,7 @@ fn next() -> u64 {
     crate::seed::mix(state)
 }
 
-/// Fills from the seed.
+/// Fills the buffer with seeded random bytes.
 ///
 /// # Safety
 /// As getrandom(2).
@@ -44,7 +44,7 @@ pub unsafe fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize {
     len as isize
 }
 
-/// Fills from the seed.
+/// Fills the buffer with seeded random bytes.
 ///
 /// # Safety
 /// As getentropy(3).

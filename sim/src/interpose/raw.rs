@@ -1,4 +1,4 @@
-//! What the system itself would have answered.
+//! Raw system calls that bypass the simulator's libc interception.
 
 use std::ffi::{c_int, c_void};
 

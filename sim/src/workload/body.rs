@@ -1,5 +1,4 @@
-//! Messages that a consumer can check: a number that no other message has, the length, and a filler made of
-//! both.
+//! Self-verifying message bodies: a unique number, the length, and padding derived from both.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::{Message, Meta};

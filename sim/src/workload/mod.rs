@@ -1,19 +1,19 @@
-//! The workload: clients that use every verb of the product, and write down what they did and saw.
+//! The workload: simulated clients that exercise every API operation and record the results.
 //!
-//! `plan.rs` says what they do, `actors/` how, `verbs/` what each call is. Some producers and consumers live
-//! in the same process, which dies and comes back now and then; what a producer must know across its lives is
-//! in `outbox.rs`.
+//! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps each call.
+//! Client processes host several actors, and occasionally crash and restart. `outbox.rs` holds the producer
+//! state that survives a crash.
 
 mod actors;
 mod body;
-mod cx;
-mod foretold;
+mod context;
+mod operations;
 mod outbox;
+mod peekable_random;
 mod plan;
 mod settle;
 mod stats;
 pub mod trial;
-mod verbs;
 
 pub(crate) use actors::{COPIED, COPIES};
 pub(crate) use plan::WorkloadPlan;
@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use cx::{Cx, Shared};
-use foretold::Foretold;
+use context::{Cx, Shared};
+use peekable_random::Foretold;
 use plan::HostPlan;
 
 use crate::history::{History, Who};
@@ -61,7 +61,7 @@ impl Host {
     }
 }
 
-/// See the module.
+/// Runs the client processes and their actors.
 pub(crate) struct Workload {
     shared: Rc<Shared>,
     hosts: Vec<Host>,

@@ -1,5 +1,5 @@
-//! What a producer keeps across the lives of its process: what it handed in under its session's name, in
-//! order, and what became of it. When it opens the session again, `last_seq` settles what had no answer.
+//! Producer state that survives client crashes: the messages sent in a session and their outcomes. When the
+//! session is reopened, its last stored sequence number resolves the unknown outcomes.
 
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) enum Fate {
     Out,
 }
 
-/// See the module.
+/// The messages sent in one producer session, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// `last_seq` when the session was opened last; `None` before, and while it cannot be told.

@@ -1,11 +1,11 @@
-//! What settles have in common: the call in the history, alone or together with others.
+//! Records acknowledgements, retries, releases and lease extensions in the history, singly or in batches.
 
 use std::future::Future;
 
 use quorate_client::Error;
 
-use super::cx::{self, Cx};
-use super::verbs::{Consumer, Delivery};
+use super::context::{self, Cx};
+use super::operations::{Consumer, Delivery};
 use crate::history::{Answer, Call, How, OpId};
 
 /// Settles one lease and waits for the answer.
@@ -49,7 +49,7 @@ pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, laters: Vec<Later>) ->
             Ok(failures) => failures
                 .iter()
                 .find(|failure| failure.position == position && failure.token == token)
-                .map_or(Answer::Done, |failure| cx::answer(&failure.error)),
+                .map_or(Answer::Done, |failure| context::answer(&failure.error)),
             Err(answer) => answer.clone(),
         };
         certain &= is_certain(&answer);

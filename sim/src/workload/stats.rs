@@ -1,4 +1,4 @@
-//! What a workload has done, counted from the history.
+//! Workload statistics, computed from the client history.
 
 use std::collections::BTreeMap;
 use std::fmt;

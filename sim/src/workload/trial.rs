@@ -1,5 +1,4 @@
-//! A run of the workload alone, for its own test: real nodes that crash now and then, and no checker but the
-//! obvious.
+//! Tests the workload itself against nodes that occasionally crash, with only basic checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! A host that uses the cluster.
+//! A simulated host that runs a client process.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, pending};
@@ -13,7 +13,7 @@ use quorate_client::Client;
 use super::links::Links;
 use super::net::{client_name, node_name};
 use super::random::Seeded;
-use super::reach::{PORTS, Reach};
+use super::reachability::{PORTS, Reach};
 use super::{Gate, HostClock};
 use crate::seed::Rng;
 

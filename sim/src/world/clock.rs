@@ -1,4 +1,4 @@
-//! The wall clock of one host: off by some, fast or slow, and moved by whoever wants to make trouble.
+//! A host's simulated wall clock, with an offset and a drift rate that faults can change.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

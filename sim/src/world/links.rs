@@ -1,4 +1,4 @@
-//! Connections of one life of a process.
+//! A node's transport over the simulated network. Its connections go silent when the process dies.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::Gate;
-use super::reach::{RESEND, Reach};
+use super::reachability::{RESEND, Reach};
 
 /// A transport over simulated links, for one life of a process.
 #[derive(Clone)]

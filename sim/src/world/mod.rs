@@ -2,21 +2,21 @@
 
 mod client;
 mod clock;
-mod gate;
 mod links;
 mod net;
 mod node;
 mod phase;
+mod process_flags;
 mod random;
-mod reach;
+mod reachability;
 mod runner;
 
 pub(crate) use client::{ClientHost, GUEST, ROOT, token_of};
 pub(crate) use clock::HostClock;
-pub(crate) use gate::Gate;
 pub(crate) use net::{Latency, Net};
 pub(crate) use node::{FIRST, LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
 pub(crate) use phase::{Cause, Ended, Phase};
+pub(crate) use process_flags::Gate;
 pub(crate) use random::Seeded;
 pub(crate) use runner::DiskSpeed;
 
@@ -28,7 +28,7 @@ use std::time::Duration;
 use crate::disk::{Disks, Loss};
 use crate::interpose;
 use crate::seed::Rng;
-use reach::Reach;
+use reachability::Reach;
 
 /// How long a tick is. Messages and timers are no finer.
 pub(crate) const TICK: Duration = Duration::from_millis(1);

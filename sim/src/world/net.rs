@@ -1,14 +1,13 @@
-//! The network: links that somebody else cuts, holds, slows and mends.
+//! The simulated network, whose links faults can cut, hold, slow down and restore.
 //!
-//! Turmoil knows one state of a link and forgets why it has it. Faults overlap, so what each of them wants is
-//! kept here, and a link is set to what all of them together mean: a cut is stronger than a hold, and that
-//! than loss and latency.
+//! Turmoil stores one state per link, but faults overlap. This module tracks each fault's effect and combines
+//! them: a cut overrides a hold, and a hold overrides loss and latency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::reach::Reach;
+use super::reachability::Reach;
 
 /// Name of a node's host.
 pub(crate) fn node_name(id: usize) -> String {

@@ -1,4 +1,4 @@
-//! A host that runs a node.
+//! A simulated host that runs a Quorate node.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -22,7 +22,7 @@ use super::links::Links;
 use super::net::node_name;
 use super::phase::{Cause, Ended, Phase};
 use super::random::Seeded;
-use super::reach::Reach;
+use super::reachability::Reach;
 use super::runner::SlowRunner;
 use super::{DiskSpeed, Gate, HostClock, TICK, WorldOptions};
 use crate::disk::{Disks, Image, Loss, Medium, Space};

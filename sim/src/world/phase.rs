@@ -1,4 +1,4 @@
-//! The life of a node's process, and its end.
+//! The lifecycle states of a node process, and its reasons for exiting.
 
 use quorate_node::StartError;
 use quorate_raft::Fatal;

@@ -1,4 +1,4 @@
-//! Randomness for nodes and clients.
+//! The seeded random source for simulated nodes and clients.
 
 use parking_lot::Mutex;
 

@@ -1,4 +1,5 @@
-//! Disk actors as tasks: they take their time, and a disk call itself takes none.
+//! Runs a node's disk workers as async tasks instead of threads. Simulated latency is added before their disk
+//! calls, which themselves take no simulated time.
 
 use std::future::Future;
 use std::path::Path;

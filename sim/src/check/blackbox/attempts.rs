@@ -1,12 +1,13 @@
-//! B8: the attempt is the number of failures so far, plus one. A failure ends a lease, so between two leases
-//! of a message it grows by no more than the leases there can have been; a release counts none, a retry one.
-//! The count begins again when a parked message is redriven.
+//! Checks that a delivery's attempt number equals the message's failures plus one (check B8).
+//!
+//! Each failure ends a lease, so between two deliveries the number grows by at most the number of possible
+//! leases. A retry counts as a failure and a release does not. Redriving a parked message resets the count.
 
 use std::collections::BTreeMap;
 
 use super::parked::Parked;
 use super::tokens::Tokens;
-use crate::check::past::{Delivery, Fate, QueuePast};
+use crate::check::history_index::{Delivery, Fate, QueuePast};
 use crate::check::report::Report;
 use crate::history::How;
 
@@ -58,9 +59,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {

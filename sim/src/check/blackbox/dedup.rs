@@ -1,8 +1,8 @@
-//! B3: a message is at one position, and at a position is one message, whatever was retried.
+//! Checks that retries create no duplicates: messages and queue positions map one to one (check B3).
 
 use std::collections::BTreeMap;
 
-use crate::check::past::QueuePast;
+use crate::check::history_index::QueuePast;
 use crate::check::report::Report;
 
 const CHECK: &str = "B3-dedup";
@@ -27,9 +27,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
 
     fn check(past: &Past<'_>, report: &mut Report) {
         past.queues().iter().for_each(|queue| super::check(queue, report));

@@ -1,17 +1,15 @@
-//! B4: messages are leased for the first time in the order of their positions.
+//! Checks that messages are first delivered in queue order (check B4).
 //!
-//! Which lease of a message was its first is not seen from outside. But tokens count the leases: when a
-//! message is leased under a token, every earlier message must have been leased under a smaller one, and if
-//! none was seen, one of those that nobody saw must have been it. So the earlier messages without a smaller
-//! token that was seen are never more than the smaller tokens that were not.
+//! Clients do not observe every lease, but lease tokens are consecutive. When a message is leased with token
+//! T, every earlier message must have had a token below T. So the earlier messages with no observed token
+//! below T cannot outnumber the unobserved tokens below T.
 //!
-//! Not in order `key`, where a message whose key is held is overtaken by others, as it is to be: `keys` looks
-//! at the order there.
+//! Queues ordered by key may skip a message whose key is busy. The `keys` module checks those.
 
 use std::collections::BTreeSet;
 
 use super::tokens::Tokens;
-use crate::check::past::QueuePast;
+use crate::check::history_index::QueuePast;
 use crate::check::report::Report;
 
 const CHECK: &str = "B4-first-in-first-out";
@@ -73,9 +71,9 @@ impl Counts {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
 
     fn check(past: &Past<'_>, report: &mut Report) {
         past.queues().iter().for_each(|queue| super::check(queue, report));

@@ -1,14 +1,14 @@
-//! B9 in queues of order `key`: a message is leased only when every earlier one of its key is done, or leased
-//! to the same consumer. So whoever is handed a message was handed every earlier one of its key before, and
-//! has not given it back, but for those that somebody had asked to have done, or that went with a queue that
-//! was deleted.
+//! Checks delivery order in queues ordered by key (check B9).
 //!
-//! In the queues of a run a key has one message in flight, so nothing of it is on its way to somebody who
-//! gives one back.
+//! A consumer may receive a message only if every earlier message with that key is finished or leased to the
+//! same consumer. A message counts as finished once a client has tried to acknowledge it or its queue is
+//! deleted.
+//!
+//! The workload allows one message in flight per key, so a release cannot race with a delivery for that key.
 
 use std::collections::BTreeMap;
 
-use crate::check::past::{Delivery, Fate, QueuePast};
+use crate::check::history_index::{Delivery, Fate, QueuePast};
 use crate::check::report::Report;
 use crate::history::{How, Who, key};
 
@@ -103,9 +103,9 @@ fn overtakes(queue: &QueuePast<'_>, delivery: &Delivery<'_>, earlier: u64, repor
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Answer, Call, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {

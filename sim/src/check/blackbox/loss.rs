@@ -1,9 +1,9 @@
-//! B2: once a queue is drained, every message with a receipt has been delivered, and somebody asked to have
-//! it done.
+//! Checks that no message is lost (check B2). Once a queue is drained, every confirmed message must have been
+//! delivered, and a consumer must have tried to acknowledge it.
 
 use std::collections::BTreeSet;
 
-use crate::check::past::{Fate, QueuePast};
+use crate::check::history_index::{Fate, QueuePast};
 use crate::check::report::Report;
 use crate::history::How;
 
@@ -45,9 +45,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {

@@ -1,40 +1,39 @@
-//! Checks from the history alone: they trust no index, no log and no state. Numbered as the anchors number
-//! them:
+//! Black-box checks, which use only the history of client calls and never the Raft log or node state.
 //!
-//! | | |
+//! | Check | Property |
 //! |---|---|
-//! | B1 [`phantom`] | what is delivered was published, whole |
-//! | B2 [`loss`] | what was acknowledged is delivered and settled in the end |
-//! | B3 [`dedup`] | one message, one position |
-//! | B4 [`fifo`] | messages are leased for the first time in the order of positions, but for order `key` |
-//! | B5 [`positions`] | positions have no gaps and follow the order of sending |
-//! | B6 [`holder`] | a token is one lease, leases of a message do not overlap, tokens of a name only grow |
-//! | B7 [`settled`] | done is done, and an old token settles nothing |
-//! | B8 [`attempts`] | attempts count failures |
-//! | B9 [`order`], [`keys`] | order `total`: nothing overtakes; order `key`: nothing of the same key does |
-//! | B10 [`transactions`] | a transaction happens whole or not at all |
-//! | B11 [`figures`] | lengths and positions in stats are within what happened |
+//! | B1 [`phantom`] | Every delivered message was published and is intact |
+//! | B2 [`loss`] | Every confirmed message is eventually delivered and acknowledged |
+//! | B3 [`dedup`] | Each message has exactly one position |
+//! | B4 [`fifo`] | First deliveries follow queue order, unless the queue is ordered by key |
+//! | B5 [`positions`] | Positions have no gaps and follow publish order |
+//! | B6 [`leases`] | Leases on a message do not overlap, and tokens only increase |
+//! | B7 [`settled`] | Acknowledgements are final, and stale tokens are rejected |
+//! | B8 [`attempts`] | Attempt numbers count failures |
+//! | B9 [`order`], [`keys`] | Total order and per-key order hold |
+//! | B10 [`transactions`] | Transactions are atomic |
+//! | B11 [`queue_stats`] | Queue statistics agree with the history |
 //!
-//! B12 compares replicas and stands in `convergence`. A name may have had several queues, one after the
-//! other. Since positions and tokens of a name are never used again, most checks take them for one; those
-//! that must know what became of every message leave out names that a call to delete mentions.
+//! B12 compares replicas and is in `convergence`. A recreated queue never reuses positions or tokens, so most
+//! checks treat it as the same queue. Checks that must account for every message skip queues that a client
+//! tried to delete.
 
 mod attempts;
 mod dedup;
 mod fifo;
-mod figures;
-mod holder;
 mod keys;
+mod leases;
 mod loss;
 mod order;
 mod parked;
 mod phantom;
 mod positions;
+mod queue_stats;
 mod settled;
 mod tokens;
 mod transactions;
 
-use super::past::Past;
+use super::history_index::Past;
 use super::report::Report;
 
 /// All of them, over a whole run.
@@ -44,7 +43,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
         phantom::check(queue, report);
         dedup::check(queue, report);
         positions::check(queue, report);
-        holder::check(queue, report);
+        leases::check(queue, report);
         settled::check(queue, report);
         attempts::check(queue, report);
         keys::check(queue, report);
@@ -52,7 +51,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
             loss::check(queue, report);
             fifo::check(queue, report);
             order::check(queue, report);
-            figures::check(queue, report);
+            queue_stats::check(queue, report);
         }
     }
     transactions::check(past, &queues, report);
@@ -60,7 +59,7 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::story::Story;
+    use crate::check::fixtures::Story;
     use crate::history::How;
 
     /// A plain day: every check accepts it.

@@ -1,11 +1,12 @@
-//! B9: with order `total` a message is leased only when every earlier one is done, parked, or leased to the
-//! same consumer. So whoever is handed a message was handed every earlier one before, but for those that
-//! somebody had asked to have done, and those that were parked then.
+//! Checks delivery order in totally ordered queues (check B9).
+//!
+//! A consumer may receive a message only if every earlier message is finished, parked (dead-lettered) or
+//! leased to the same consumer. A message counts as finished once a client has tried to acknowledge it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::parked::Parked;
-use crate::check::past::{Fate, QueuePast};
+use crate::check::history_index::{Fate, QueuePast};
 use crate::check::report::Report;
 use crate::history::{How, Who};
 
@@ -86,9 +87,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Answer, Call};
 
     fn check(past: &Past<'_>, report: &mut Report) {

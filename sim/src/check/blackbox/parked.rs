@@ -1,13 +1,13 @@
-//! When messages were parked. No client of these queues parks one, but too many consumers in a row may die
-//! with it in hand. A parked message holds up no later one, and its attempts begin again when it is redriven.
+//! Infers when messages were parked (dead-lettered), so that the order and attempt checks can allow for it.
 //!
-//! Only a message that a peek has shown as parked counts, and only between its last lease before the redrive
-//! and its first lease after it.
+//! In these queues a message is parked only after too many consumers crash while holding it. It then stops
+//! blocking later messages, and a redrive resets its attempt count. A message counts as parked only if a peek
+//! reported it so, and only between its last lease before the redrive and its first lease after.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::check::past::QueuePast;
+use crate::check::history_index::QueuePast;
 
 /// By position: from the token of the last lease before it was parked to that of the next one.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);

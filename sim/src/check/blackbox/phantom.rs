@@ -1,8 +1,8 @@
-//! B1: what is delivered was published to that queue before, and arrives whole.
+//! Checks that every delivered message was published to that queue earlier and is intact (check B1).
 
 use std::collections::BTreeMap;
 
-use crate::check::past::QueuePast;
+use crate::check::history_index::QueuePast;
 use crate::check::report::Report;
 
 const CHECK: &str = "B1-phantom";
@@ -28,9 +28,9 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
 
     fn check(past: &Past<'_>, report: &mut Report) {
         past.queues().iter().for_each(|queue| super::check(queue, report));

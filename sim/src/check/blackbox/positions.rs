@@ -1,13 +1,12 @@
-//! B5: positions have no gaps, and follow the order in which messages were sent: of one producer session, and
-//! wherever one send was over before another began.
+//! Checks that queue positions have no gaps and follow publish order, both within a producer session and
+//! between publishes that do not overlap in time (check B5).
 //!
-//! A producer that learns from `last_seq` that a message is not stored sends it again: that is another
-//! operation with the same body. Of those the last one tells the message's place in its session, the first
-//! one how early it may have been stored.
+//! A resent message appears in the history as several operations with the same body. The last determines its
+//! order in the session, and the first is the earliest time at which it can have been stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::check::past::{Fate, QueuePast, Send};
+use crate::check::history_index::{Fate, QueuePast, Send};
 use crate::check::report::Report;
 
 const CHECK: &str = "B5-positions";
@@ -96,9 +95,9 @@ fn in_time(queue: &QueuePast<'_>, placed: &[Placed<'_>], report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::Answer;
 
     fn check(past: &Past<'_>, report: &mut Report) {

@@ -1,8 +1,9 @@
-//! B7: a message that is done is never leased again, a lease ends once, and an old token settles nothing.
+//! Checks that an acknowledged message is never redelivered, that a lease ends only once, and that stale
+//! lease tokens are rejected (check B7).
 
 use std::collections::BTreeMap;
 
-use crate::check::past::{Fate, QueuePast, Settle};
+use crate::check::history_index::{Fate, QueuePast, Settle};
 use crate::check::report::Report;
 use crate::history::How;
 
@@ -95,9 +96,9 @@ fn stale(
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Answer, How};
 
     fn check(past: &Past<'_>, report: &mut Report) {

@@ -1,7 +1,7 @@
-//! The tokens that were seen: they count the leases of a subscription from 1, so what was not seen can be
-//! counted too.
+//! The lease tokens that clients observed. A subscription numbers its leases from 1, so gaps reveal how many
+//! leases went unobserved.
 
-use crate::check::past::QueuePast;
+use crate::check::history_index::QueuePast;
 
 /// The tokens of all deliveries, in order, each once.
 pub(super) struct Tokens(Vec<u64>);

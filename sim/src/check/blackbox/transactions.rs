@@ -1,11 +1,12 @@
-//! B10: a transaction happens whole or not at all. What is known of its parts must agree: its answer, the
-//! messages that it was to publish, and those that it was to acknowledge. That it happens once is B3's
-//! affair: a message that is published twice has two positions; and that it settled what its consumer held
-//! then is B6's and B7's, which know its settles like any other.
+//! Checks that transactions are atomic: the response, the publishes and the acknowledgements must agree on
+//! whether the transaction committed (check B10).
+//!
+//! The `dedup` module detects a transaction that is applied twice. `leases` and `settled` check its
+//! acknowledgements like any others.
 
 use std::collections::BTreeMap;
 
-use crate::check::past::{Delivery, Fate, Past, QueuePast, Transaction};
+use crate::check::history_index::{Delivery, Fate, Past, QueuePast, Transaction};
 use crate::check::report::Report;
 use crate::history::{Answer, How};
 
@@ -106,9 +107,9 @@ fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use crate::check::past::Past;
+    use crate::check::fixtures::Story;
+    use crate::check::history_index::Past;
     use crate::check::report::Report;
-    use crate::check::story::Story;
     use crate::history::{Acked, Answer, Call, Sent};
 
     fn check(past: &Past<'_>, report: &mut Report) {
@@ -125,7 +126,7 @@ mod tests {
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         let acks = vec![Acked { queue: "q".into(), position: 1, token: 1 }];
-        let sent = |body| Sent { queue: "q".into(), body, bytes: crate::check::story::BYTES };
+        let sent = |body| Sent { queue: "q".into(), body, bytes: crate::check::fixtures::BYTES };
         story.did(5, Call::Transact { number: 3, acks, sends: vec![sent(8), sent(9)] }, answer);
         story
     }

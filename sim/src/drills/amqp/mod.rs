@@ -1,6 +1,7 @@
-//! One AMQP client publishes numbers with confirms. Another moves them on in transactions, and rejects some.
-//! Their connections outlive leaders. Each confirmed number arrives once and in order, although the gateway
-//! dies too.
+//! Tests that AMQP delivers each confirmed message once and in order while leaders and the gateway crash.
+//!
+//! One client publishes numbered messages with confirms. Another forwards them in transactions and rejects
+//! some. Their connections stay open across leader changes.
 
 mod peer;
 
@@ -15,8 +16,8 @@ use quorate_amqp::wire::protocol::{AMQPClass, basic};
 use quorate_amqp::wire::table::{self, string};
 use quorate_amqp::{Config, Gateway, method};
 
-use super::books::bodies;
-use super::stage::{OPERATOR, Outcome, Stage, ms};
+use super::harness::{OPERATOR, Outcome, Stage, ms};
+use super::orders::bodies;
 use crate::disk::Loss;
 use crate::world::Seeded;
 use peer::Peer;

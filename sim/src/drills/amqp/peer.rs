@@ -7,7 +7,7 @@ use quorate_amqp::wire::protocol::{AMQPClass, channel, connection};
 use quorate_amqp::{Gateway, method};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use crate::drills::stage::Outcome;
+use crate::drills::harness::Outcome;
 
 pub(super) struct Peer {
     io: DuplexStream,

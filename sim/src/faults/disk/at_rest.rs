@@ -1,4 +1,4 @@
-//! A disk is damaged while nothing runs on it.
+//! Corrupts a node's files while the node is stopped.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use crate::faults::Work;
 use crate::plan::{Damage, Victim};
 use crate::seed::Rng;
 
-/// See the module.
+/// Corruption of a stopped node's files.
 pub(in crate::faults) struct AtRest {
     node: usize,
     victim: Victim,

@@ -1,11 +1,11 @@
-//! A sync fails. The process must end itself; what it asked to be synced is gone with the next power loss,
-//! although it can be read until then.
+//! Makes an fsync fail, after which the node must exit. The unsynced data stays readable until the next power
+//! failure discards it.
 
 use super::Site;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A failed fsync.
 pub(in crate::faults) struct FailSync {
     whom: Whom,
     node: usize,

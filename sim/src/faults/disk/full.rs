@@ -1,11 +1,11 @@
-//! Files cannot grow. Nothing that was stored may suffer, and the node goes on when there is room again; one
-//! that starts meanwhile may say that it cannot.
+//! Fills a disk so that files cannot grow. Stored data must stay intact, and the node must resume once space
+//! is available. It may refuse to start while the disk is full.
 
 use super::Site;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A disk on which files cannot grow.
 pub(in crate::faults) struct Full {
     whom: Whom,
     node: usize,

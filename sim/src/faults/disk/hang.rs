@@ -1,11 +1,10 @@
-//! The disk of a node does not answer, for minutes perhaps, while the node goes on. Then it is there again as
-//! if nothing had been, and so is all that waited for it.
+//! Blocks a running node's disk I/O, possibly for minutes. Pending operations then complete normally.
 
 use super::Site;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A temporarily unresponsive disk.
 pub(in crate::faults) struct Hang {
     whom: Whom,
     node: usize,

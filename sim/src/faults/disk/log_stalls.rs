@@ -1,12 +1,12 @@
-//! The device of a log stalls while that of the state goes on, and then the power fails: what the others
-//! committed meanwhile was applied here, and is not in this node's log. Nothing on its disk may know of it.
+//! Stalls a node's log device while its state device keeps working, then cuts the power. The node has applied
+//! entries that its own log lacks, and must not have persisted their effects.
 
 use super::Site;
 use crate::disk::Loss;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A stalled log device, followed by a power failure.
 pub(in crate::faults) struct LogStalls {
     whom: Whom,
     loss: Loss,

@@ -1,28 +1,28 @@
-//! What goes wrong with disks.
+//! Disk faults: corruption, data loss, stalls and lack of space.
 
 mod at_rest;
+mod bit_rot;
+mod deleted_directory;
 mod fail_sync;
 mod full;
-mod gone;
 mod hang;
-mod lies;
 mod log_stalls;
-mod lost;
-mod rot;
-mod scarce;
+mod lost_writes;
+mod low_space;
 mod slow_disk;
+mod wipe;
 
 pub(super) use at_rest::AtRest;
+pub(super) use bit_rot::Rot;
+pub(super) use deleted_directory::Gone;
 pub(super) use fail_sync::FailSync;
 pub(super) use full::Full;
-pub(super) use gone::Gone;
 pub(super) use hang::Hang;
-pub(super) use lies::Lies;
 pub(super) use log_stalls::LogStalls;
-pub(super) use lost::Lost;
-pub(super) use rot::Rot;
-pub(super) use scarce::Scarce;
+pub(super) use lost_writes::Lies;
+pub(super) use low_space::Scarce;
 pub(super) use slow_disk::SlowDisk;
+pub(super) use wipe::Lost;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

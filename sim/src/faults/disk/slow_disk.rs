@@ -1,11 +1,11 @@
-//! The disk of one node takes its time.
+//! Adds latency to one node's disk operations.
 
 use super::Site;
 use crate::faults::Work;
 use crate::plan::Whom;
 use crate::world::{DiskSpeed, Latency};
 
-/// See the module.
+/// Increased disk latency on one node.
 pub(in crate::faults) struct SlowDisk {
     whom: Whom,
     latency: Latency,

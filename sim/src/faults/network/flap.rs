@@ -1,4 +1,4 @@
-//! A partition that comes and goes.
+//! Repeatedly creates and heals a network partition.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{Site, cut, mend};
 use crate::faults::Work;
 use crate::plan::Shape;
 
-/// See the module.
+/// An intermittent partition.
 pub(in crate::faults) struct Flap {
     shape: Shape,
     every: Duration,

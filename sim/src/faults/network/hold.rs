@@ -1,10 +1,10 @@
-//! Messages wait and arrive late, all at once: requests long given up by whoever sent them among them.
+//! Holds back network messages and then delivers them in a burst, including requests that have timed out.
 
 use super::{Site, pairs, pairs_of};
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// Delayed delivery of all messages on some links.
 pub(in crate::faults) struct Hold {
     whom: Option<Whom>,
     pairs: Vec<(usize, usize)>,

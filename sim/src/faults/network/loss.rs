@@ -1,9 +1,9 @@
-//! Messages get lost.
+//! Drops network messages at random.
 
 use super::{Site, pairs};
 use crate::faults::Work;
 
-/// See the module.
+/// Random message loss.
 pub(in crate::faults) struct Loss {
     per_million: u32,
 }

@@ -1,4 +1,4 @@
-//! What goes wrong between hosts.
+//! Network faults: partitions, message loss and delays.
 
 mod flap;
 mod hold;
@@ -6,14 +6,14 @@ mod loss;
 mod partition;
 mod shape;
 mod slow;
-mod spread;
+mod uneven_latency;
 
 pub(super) use flap::Flap;
 pub(super) use hold::Hold;
 pub(super) use loss::Loss;
 pub(super) use partition::Partition;
 pub(super) use slow::Slow;
-pub(super) use spread::Spread;
+pub(super) use uneven_latency::Spread;
 
 use super::Site;
 

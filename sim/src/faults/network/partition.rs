@@ -1,11 +1,11 @@
-//! Some hosts do not see some others.
+//! Partitions the network by cutting links between hosts.
 
 use super::shape::cuts;
 use super::{Site, cut, mend};
 use crate::faults::Work;
 use crate::plan::Shape;
 
-/// See the module.
+/// A network partition.
 pub(in crate::faults) struct Partition {
     shape: Shape,
     cuts: Vec<(usize, usize)>,

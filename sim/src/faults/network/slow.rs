@@ -1,11 +1,11 @@
-//! The links of one host are slow.
+//! Adds latency to all network links of one host.
 
 use super::{Site, pairs_of};
 use crate::faults::Work;
 use crate::plan::Whom;
 use crate::world::Latency;
 
-/// See the module.
+/// Increased network latency for one host.
 pub(in crate::faults) struct Slow {
     whom: Whom,
     latency: Latency,

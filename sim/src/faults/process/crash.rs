@@ -1,11 +1,11 @@
-//! A process dies, or the power of its host fails, at any disk operation; it comes back sooner or later.
+//! Kills a node or cuts its power at a random disk operation, and restarts it later.
 
 use super::{Site, fail_at};
 use crate::disk::Loss;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A process crash or power failure on one node.
 pub(in crate::faults) struct Crash {
     whom: Whom,
     /// 0: between two ticks.

@@ -1,10 +1,10 @@
-//! The power of all hosts fails, each at a disk operation of its own.
+//! Cuts the power to all nodes, each at an independently chosen disk operation.
 
 use super::{Site, fail_at};
 use crate::disk::Loss;
 use crate::faults::Work;
 
-/// See the module.
+/// A power failure on all nodes.
 pub(in crate::faults) struct CrashAll {
     ops_max: u64,
     loss: Loss,

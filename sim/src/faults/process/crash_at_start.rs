@@ -1,4 +1,4 @@
-//! A node dies again and again while it starts, before it is stopped from doing so.
+//! Crashes a node repeatedly during startup, then lets it start normally.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::disk::Loss;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// Repeated crashes during startup.
 pub(in crate::faults) struct CrashAtStart {
     whom: Whom,
     ops_max: u64,

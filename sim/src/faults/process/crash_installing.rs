@@ -1,5 +1,5 @@
-//! A node is away until the others may have forgotten what it needs; then it dies again and again while a
-//! snapshot arrives, takes the place of its state, or has just done so.
+//! Keeps a node down until it is likely to need a snapshot, then crashes it repeatedly during the transfer,
+//! during installation or just after.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::disk::Loss;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// Repeated crashes around a snapshot installation.
 pub(in crate::faults) struct CrashInstalling {
     whom: Whom,
     away: Duration,

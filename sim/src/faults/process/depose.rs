@@ -1,6 +1,7 @@
-//! A leader is cut off from the other nodes by a firewall that refuses them, not from its clients, and the
-//! others restart: they know nothing of what they granted it, hold it for gone, and one of them leads at
-//! once. Whoever asks the old one meanwhile must not be told what was.
+//! Replaces a leader without its knowledge, to test that it serves no stale reads.
+//!
+//! A firewall rejects connections between the leader and its peers, while clients can still reach it. The
+//! peers restart, which clears their leader leases, and elect a new leader immediately.
 
 use super::Site;
 use crate::disk::Loss;
@@ -8,7 +9,7 @@ use crate::faults::Work;
 use crate::faults::network::{cut, mend};
 use crate::plan::Whom;
 
-/// See the module.
+/// Replacement of a leader that clients can still reach.
 pub(in crate::faults) struct Depose {
     loss: Loss,
     cuts: Vec<(usize, usize)>,

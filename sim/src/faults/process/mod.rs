@@ -1,22 +1,22 @@
-//! What happens to processes and their hosts.
+//! Process faults: crashes, pauses, restarts, address changes and member removal.
 
+mod change_address;
 mod crash;
 mod crash_all;
 mod crash_at_start;
 mod crash_installing;
 mod depose;
-mod moves;
 mod pause;
 mod pause_client;
 mod remove;
 mod rolling;
 
+pub(super) use change_address::Move;
 pub(super) use crash::Crash;
 pub(super) use crash_all::CrashAll;
 pub(super) use crash_at_start::CrashAtStart;
 pub(super) use crash_installing::CrashInstalling;
 pub(super) use depose::Depose;
-pub(super) use moves::Move;
 pub(super) use pause::Pause;
 pub(super) use pause_client::PauseClient;
 pub(super) use remove::Remove;

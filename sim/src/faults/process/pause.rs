@@ -1,15 +1,13 @@
-//! A process does nothing for a while and then goes on where it was.
+//! Pauses a node's network and disk I/O, then resumes it.
 //!
-//! Messages to and from it wait, and its disk actors stand still. Unlike with SIGSTOP its timers run, so that
-//! it knows when it wakes how late it is: it may have given up a lease, or begun to campaign, while nothing
-//! it says gets out. What it said meanwhile arrives when it wakes, which SIGSTOP would not do: as if it had
-//! been stopped with that in its buffers.
+//! Unlike with SIGSTOP, its timers keep running, so it may give up a lease or start an election while paused.
+//! Messages that it sends during the pause are delivered when it resumes.
 
 use super::Site;
 use crate::faults::Work;
 use crate::plan::Whom;
 
-/// See the module.
+/// A temporary pause of a node.
 pub(in crate::faults) struct Pause {
     whom: Whom,
     node: usize,

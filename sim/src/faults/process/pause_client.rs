@@ -1,13 +1,11 @@
-//! A client's process does nothing for a while and then goes on where it was, with what had arrived still in
-//! its hands.
+//! Pauses a client application and its network traffic, then resumes it with its buffered messages intact.
 //!
-//! Messages to and from it wait. Unlike with SIGSTOP the timers of its connections run; what uses the client
-//! does not.
+//! Unlike with SIGSTOP, the timers of its connections keep running.
 
 use super::Site;
 use crate::faults::Work;
 
-/// See the module.
+/// A temporary pause of a client.
 pub(in crate::faults) struct PauseClient {
     /// Modulo how many there are.
     nth: u64,

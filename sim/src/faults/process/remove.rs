@@ -1,5 +1,5 @@
-//! A member is removed: one that is dead, as an administrator would, or one that runs and has to find out.
-//! Whoever runs the node then gives it an empty disk (see the ledger), and it comes back as a new member.
+//! Removes a stopped or running member from the cluster. A running one must discover its removal. The node is
+//! then wiped and rejoins as a new member.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::world::Order;
 /// The leader is told again after this: it may have died, or refused.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Removal of a cluster member.
 pub(in crate::faults) struct Remove {
     whom: Whom,
     dead: Option<Loss>,

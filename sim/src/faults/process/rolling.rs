@@ -1,6 +1,5 @@
-//! One node after the other is stopped in good order and started again, with the next program if it is an
-//! upgrade. Then the leader is told all the while to raise the active version, which it must do when every
-//! member reads the next one, and not before.
+//! Restarts the nodes gracefully one at a time, optionally upgrading them. During an upgrade the leader is
+//! repeatedly asked to raise the cluster version, and must do so only once every member supports it.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use crate::world::{NEXT, Order};
 /// The leader is told again after this: it may have died, or refused.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// A rolling restart or upgrade.
 pub(in crate::faults) struct Rolling {
     apart: Duration,
     upgrade: bool,

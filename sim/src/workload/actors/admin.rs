@@ -1,5 +1,4 @@
-//! An admin: makes, uses and deletes scratch queues, and looks at the cluster. Nobody deletes any other
-//! queue.
+//! An actor that creates, uses and deletes temporary queues, and queries the cluster's status.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,13 +7,13 @@ use std::time::Duration;
 use super::next;
 use crate::history::Answer;
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
-use crate::workload::outbox::Outbox;
-use crate::workload::plan::{AdminPlan, ProducerPlan, QueuePlan};
-use crate::workload::verbs::open_producer::Open;
-use crate::workload::verbs::{
+use crate::workload::context::Cx;
+use crate::workload::operations::open_producer::Open;
+use crate::workload::operations::{
     Consumer, ack, attach, backup, create_queue, drain, open_producer, publish, simple, upkeep,
 };
+use crate::workload::outbox::Outbox;
+use crate::workload::plan::{AdminPlan, ProducerPlan, QueuePlan};
 
 const WAIT: Duration = Duration::from_millis(300);
 

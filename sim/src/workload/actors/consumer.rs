@@ -1,15 +1,14 @@
-//! A consumer: attaches, takes messages by the handful, deals with them as its plan has it, and leaves, in
-//! good order or not.
+//! An actor that consumes messages in small batches, then disconnects either cleanly or abruptly.
 
 use std::time::Duration;
 
-use super::handful::Handful;
+use super::consumer_batch::Handful;
 use super::{Without, fill, next};
 use crate::history::Answer;
 use crate::seed::Rng;
-use crate::workload::cx::{Cx, LOOK};
+use crate::workload::context::{Cx, LOOK};
+use crate::workload::operations::{Consumer, attach, create_queue, credit, simple};
 use crate::workload::plan::{ConsumerPlan, QueuePlan};
-use crate::workload::verbs::{Consumer, attach, create_queue, credit, simple};
 
 /// How it leaves a session.
 enum Left {

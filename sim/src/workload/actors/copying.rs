@@ -1,16 +1,16 @@
-//! A queue that is copied while others publish to it, by actors that get in each other's way and are cut off.
-//! That the copies are the messages, each once and in their order, is the log's to show (`check/copied.rs`).
+//! Actors that compete to copy a queue and are interrupted, while others publish to it. `check/queue_copy.rs`
+//! verifies the copy.
 
 use std::time::Duration;
 
 use quorate_client::{Message, QueueSettings};
 
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::{simple, transact};
 use crate::workload::plan::CopyingPlan;
-use crate::workload::verbs::{simple, transact};
 
-/// Drained by nobody: see `everything`.
+/// Not drained at the end of a run: see `all_features`.
 pub(crate) const FROM: &str = "model-copied";
 pub(crate) const TO: &str = "model-copies";
 

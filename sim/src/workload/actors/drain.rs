@@ -1,15 +1,15 @@
-//! The end of a run: acknowledges everything that is left, until every queue says that it is empty.
+//! Empties all queues at the end of a run by acknowledging the remaining messages.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_client::{MessageState, Peek, Selector};
 
-use super::everything::is_everything;
+use super::all_features::is_everything;
 use super::{Without, fill, next};
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::{ack, attach, peek, simple, unpark};
 use crate::workload::settle::settled;
-use crate::workload::verbs::{ack, attach, peek, simple, unpark};
 
 const CREDIT: u32 = 200;
 const SESSION_TIMEOUT_MS: u64 = 10_000;

@@ -1,16 +1,16 @@
-//! The actors: each a loop over verbs, until it is told to stop.
+//! Actors: simulated client tasks that each issue operations in a loop until they are stopped.
 
 pub(crate) mod drain;
 
 mod admin;
-mod again;
+mod all_features;
+mod bulk;
 mod consumer;
+mod consumer_batch;
 mod copying;
-mod crowd;
-mod everything;
-mod handful;
 mod producer;
 mod reader;
+mod recreate_queue;
 mod routing;
 mod scheduling;
 mod transacting;
@@ -25,10 +25,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::body;
-use super::cx::{Cx, LOOK};
+use super::context::{Cx, LOOK};
+use super::operations::{Consumer, Delivery};
 use super::outbox::Outbox;
 use super::plan::Role;
-use super::verbs::{Consumer, Delivery};
 use crate::history::What;
 use crate::seed::Rng;
 
@@ -44,9 +44,9 @@ pub(crate) fn live(
         Role::Consumer(plan) => Box::pin(consumer::run(cx, plan, rng)),
         Role::Reader(plan) => Box::pin(reader::run(cx, plan, rng)),
         Role::Admin(plan) => Box::pin(admin::run(cx, plan, rng)),
-        Role::Everything(plan) => Box::pin(everything::run(cx, plan, rng)),
-        Role::Again(plan) => Box::pin(again::run(cx, plan, rng)),
-        Role::Crowd(plan) => Box::pin(crowd::run(cx, plan, rng)),
+        Role::Everything(plan) => Box::pin(all_features::run(cx, plan, rng)),
+        Role::Again(plan) => Box::pin(recreate_queue::run(cx, plan, rng)),
+        Role::Crowd(plan) => Box::pin(bulk::run(cx, plan, rng)),
         Role::Users(plan) => Box::pin(users::run(cx, plan, rng)),
         Role::Scheduling(plan) => Box::pin(scheduling::run(cx, plan, rng)),
         Role::Routing(every_ms) => Box::pin(routing::run(cx, every_ms, rng)),

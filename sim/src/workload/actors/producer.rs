@@ -1,6 +1,7 @@
-//! A producer: bursts of messages under one session, which it opens again when it fails, when its process
-//! died, and now and then for no reason. What had no answer then is settled by `last_seq`, and sent again if
-//! it is not stored.
+//! An actor that publishes bursts of messages in one producer session.
+//!
+//! It reopens the session after errors, after crashes and at random. It then uses the session's last stored
+//! sequence number to decide which unconfirmed messages to resend.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -8,11 +9,11 @@ use std::time::Duration;
 
 use crate::history::What;
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::open_producer::Open;
+use crate::workload::operations::{create_queue, open_producer, publish, simple};
 use crate::workload::outbox::{Letter, Outbox, Told};
 use crate::workload::plan::{ProducerPlan, QueuePlan, TTL_LONG_MS};
-use crate::workload::verbs::open_producer::Open;
-use crate::workload::verbs::{create_queue, open_producer, publish, simple};
 
 /// How often it tries to resolve what is open once the work is over.
 const LAST_TRIES: u32 = 10;

@@ -1,13 +1,13 @@
-//! A reader: looks at queues without changing them, those that it has heard of and some that are not there.
+//! An actor that sends read-only requests for both existing and nonexistent queues.
 
 use std::collections::BTreeMap;
 
 use quorate_client::QueueStat;
 
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::{peek, simple};
 use crate::workload::plan::ReaderPlan;
-use crate::workload::verbs::{peek, simple};
 
 pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
     let mut names: Vec<String> = cx.shared.plan.queues.iter().map(|queue| queue.name.clone()).collect();

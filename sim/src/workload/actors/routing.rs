@@ -1,5 +1,5 @@
-//! Publishes through exchanges that change, to queues that expire and dead-letter. The replay of the log
-//! against the model checks the results.
+//! An actor that publishes through changing exchanges to queues that expire and dead-letter messages.
+//! Replaying the log against the reference model checks the results.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_client::{Error, Message, Outcome, Tolerance};
 
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
-use crate::workload::verbs::topology::{self, EXCHANGES, KEYS, QUEUES};
+use crate::workload::context::Cx;
+use crate::workload::operations::topology::{self, EXCHANGES, KEYS, QUEUES};
 
 pub(super) async fn run(cx: Cx, every_ms: (u64, u64), mut rng: Rng) {
     while !cx.stopping() {

@@ -1,14 +1,14 @@
-//! Schedules that come, change and go. Each publishes every second; that no time has two messages is the
-//! log's to show (`check/scheduled.rs`).
+//! An actor that creates, updates and deletes schedules that publish every second. `check/scheduled.rs`
+//! checks for duplicate messages.
 
 use quorate_client::QueueSettings;
 
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::simple;
 use crate::workload::plan::SchedulingPlan;
-use crate::workload::verbs::simple;
 
-/// Drained by nobody: see `everything`.
+/// Not drained at the end of a run: see `all_features`.
 const QUEUE: &str = "model-scheduled";
 const SCHEDULES_MAX: usize = 3;
 

@@ -1,5 +1,5 @@
-//! Transactions on the queues of [`super::everything`]: leases acknowledged, messages published, keys that
-//! several write, under requirements that hold or do not.
+//! Generates transactions on the queues of [`super::all_features`]. They acknowledge and publish messages and
+//! write contended keys, with preconditions that may fail.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_client::Message;
 
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
-use crate::workload::verbs::{Delivery, simple, transact};
+use crate::workload::context::Cx;
+use crate::workload::operations::{Delivery, simple, transact};
 
 /// Keys that everybody writes.
 const SHARED: [&str; 3] = ["shared/0", "shared/1", "shared/2"];

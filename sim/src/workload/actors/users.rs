@@ -1,5 +1,5 @@
-//! Users and a namespace that come, change and go, and one of the users at work meanwhile, here and there.
-//! What it may do when is judged by the log alone (`check/permitted.rs`); its queue is nobody else's.
+//! An actor that creates, updates and deletes users and a namespace, while sending requests as one of those
+//! users. `check/permissions.rs` verifies access control from the log.
 
 use bytes::Bytes;
 use quorate_client::{
@@ -8,12 +8,12 @@ use quorate_client::{
 
 use crate::history::Answer;
 use crate::seed::Rng;
-use crate::workload::cx::Cx;
+use crate::workload::context::Cx;
+use crate::workload::operations::{simple, update_user};
 use crate::workload::plan::UsersPlan;
-use crate::workload::verbs::{simple, update_user};
 use crate::world::{GUEST, ROOT};
 
-/// Drained by nobody: see `everything`.
+/// Not drained at the end of a run: see `all_features`.
 const QUEUE: &str = "model-guest";
 const TAPPED: &str = "model-tapped";
 const COPIES: &str = "model-tap-copies";

@@ -1,0 +1,269 @@
+//! Checks each read against the reference model's state at the log index that the response reports.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use prost::Message as _;
+use quorate_client::{
+    DeliveryOrder, Forward, MessageState, OnExhausted, OnFull, PeekedMessage, QueueInfo, QueueStat, Snapshot,
+    SubscriptionSettings,
+};
+use quorate_machine::command::{self, Settings};
+use quorate_machine::message::Message;
+use quorate_machine::read::{Counts, Peeked, Stat, State};
+use quorate_machine::versions;
+use quorate_model::naive::{Kept, Naive, Queue, Sub};
+use quorate_model::view;
+
+use crate::check::log::CommittedLog;
+use crate::check::log_effects::{Facts, Listing};
+use crate::check::report::Report;
+use crate::history::{Answer, Call, OpId};
+use crate::world::NEXT;
+
+const CHECK: &str = "read";
+/// What an age may count beyond the last stamp, by docs/semantics.md.
+const AGE_MS_MAX: u64 = 20_000;
+
+/// A peek for no number of messages means so many.
+const PEEK_DEFAULT: usize = 20;
+
+/// A read that looked after an entry.
+pub(in crate::check) struct Asked<'a> {
+    pub(super) index: u64,
+    pub(super) op: OpId,
+    pub(super) at: Duration,
+    pub(super) call: &'a Call,
+    pub(super) answer: &'a Answer,
+}
+
+/// The entry after which a read looked, if it says so.
+pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
+    match answer {
+        Answer::Stat(stat) => Some(stat.applied_index),
+        Answer::BackedUp { index, .. } => Some(*index),
+        Answer::Kv(seen) => Some(seen.applied_index),
+        Answer::Peeked(peeked) => Some(peeked.applied_index),
+        Answer::Shown(shown) => shown.stat.as_ref().map(|stat| stat.applied_index),
+        _ => None,
+    }
+}
+
+/// Replays the log and compares each read at its place.
+pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_>>, report: &mut Report) {
+    asked.sort_by_key(|asked| (asked.index, asked.op));
+    let mut naive = Naive::default();
+    let mut next = log.first();
+    for asked in asked {
+        while next <= asked.index {
+            let bytes = log.get(next).and_then(|entry| entry.bytes.clone());
+            if let Some(Ok(batch)) = bytes.map(|bytes| versions::read(NEXT, &bytes)) {
+                naive.follow(&batch, facts.steps(next));
+            }
+            next += 1;
+        }
+        if let Err(problem) = same(&asked, &naive) {
+            let what = format!("#{} {:?} after {}: {problem}", asked.op.0, asked.call, asked.index);
+            report.safety("P7", CHECK, asked.at, what);
+        }
+    }
+}
+
+fn same(asked: &Asked<'_>, naive: &Naive) -> Result<(), String> {
+    let find = |name: &str| -> Result<(&Queue, &Sub), String> {
+        let queue = naive.queues.get(name).ok_or_else(|| format!("there was no queue {name}"))?;
+        let sub = queue.subs.get("default").ok_or_else(|| format!("{name} had no default subscription"))?;
+        Ok((queue, sub))
+    };
+    match (asked.call, asked.answer) {
+        (Call::Backup, _) => Ok(()), // by its digest: see `check/backups.rs`
+        (Call::GetKv { key }, Answer::Kv(given)) => same_kv(given, naive.kv.get(key)),
+        (Call::Stat { queue }, Answer::Stat(given)) => {
+            let (queue, sub) = find(queue)?;
+            same_stat(given, &view::stat(queue, sub, naive))
+        }
+        (Call::Peek { queue, from, count, state }, Answer::Peeked(given)) => {
+            same_peek(given, naive, find(queue)?, *from, *count, *state)
+        }
+        (Call::ShowQueue { queue }, Answer::Shown(given)) => {
+            let (row, sub) = find(queue)?;
+            if given.name != *queue
+                || given.created_at_ms != row.created_at_ms
+                || !same_settings(given, Some(&sub.settings))
+            {
+                return Err(format!("shown as {given:?}, it is {:?} of {}", sub.settings, row.created_at_ms));
+            }
+            same_stat(given.stat.as_ref().ok_or("no stat is shown")?, &view::stat(row, sub, naive))
+        }
+        (call, answer) => Err(format!("{call:?} was answered {answer:?}")),
+    }
+}
+
+fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
+    let given = given.entries.iter().map(|entry| (entry.version, &entry.value, entry.expires_ms));
+    let expected = expected.iter().map(|kept| (kept.version, &kept.value, kept.expires_ms.unwrap_or(0)));
+    let (given, expected): (Vec<_>, Vec<_>) = (given.collect(), expected.collect());
+    if given == expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
+}
+
+fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
+    let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
+    // Time passes between two entries, too; a leader lets no long time pass without one.
+    let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
+    let aged = if given.first_position == 0 { oldest_age_ms == 0 } else { age.contains(&oldest_age_ms) };
+    let given = Stat {
+        length: given.length,
+        ready: given.ready,
+        leased: given.leased,
+        delayed: given.delayed,
+        retrying: given.retrying,
+        parked: given.parked,
+        bytes: given.bytes,
+        first_position: given.first_position,
+        last_position: given.last_position,
+        oldest_age_ms: if aged { expected.oldest_age_ms } else { oldest_age_ms },
+        consumers: given.consumers,
+        counts: Counts {
+            acknowledged: given.acknowledged,
+            failed: given.failed,
+            expired: given.expired,
+            discarded: given.discarded,
+            dropped: given.dropped,
+            forwarded: given.forwarded,
+            not_forwarded: given.not_forwarded,
+        },
+        unseen: given.unseen,
+        published: expected.published, // only the metrics have it
+    };
+    if given == *expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
+}
+
+/// A page may end early, but not leave anything out before its end.
+fn same_peek(
+    given: &quorate_client::Peeked,
+    naive: &Naive,
+    (queue, sub): (&Queue, &Sub),
+    from: u64,
+    count: u32,
+    state: Option<MessageState>,
+) -> Result<(), String> {
+    let state = match state {
+        None => None,
+        Some(MessageState::Ready) => Some(State::Ready),
+        Some(MessageState::Leased) => Some(State::Leased),
+        Some(MessageState::Delayed) => Some(State::Delayed),
+        Some(MessageState::Retrying) => Some(State::Retrying),
+        Some(MessageState::Parked) => Some(State::Parked),
+        Some(MessageState::Done) => return Ok(()), // of what is done, nothing says how long it stays
+        Some(other) => return Err(format!("nobody asks for {other:?}")),
+    };
+    let count = if count == 0 { PEEK_DEFAULT } else { count as usize };
+    let all = view::peek(naive, (queue, sub), from, state);
+    let end = match given.next_position {
+        0 => all.len(),
+        next => all.partition_point(|row| row.position < next),
+    };
+    if given.messages.len() != end || end > count {
+        let (found, next) = (given.messages.len(), given.next_position);
+        return Err(format!("{found} messages and next {next}, the model has {end} of {} there", all.len()));
+    }
+    for (given, expected) in given.messages.iter().zip(&all) {
+        if !same_message(given, expected)? {
+            let position = expected.position;
+            let about = (expected.state, expected.attempt, expected.token, expected.due_at_ms);
+            return Err(format!("{position} is {about:?} in the model, and was answered as {given:?}"));
+        }
+    }
+    Ok(())
+}
+
+fn same_message(given: &PeekedMessage, expected: &Peeked) -> Result<bool, String> {
+    let state = match expected.state {
+        State::Ready => MessageState::Ready,
+        State::Leased => MessageState::Leased,
+        State::Delayed => MessageState::Delayed,
+        State::Retrying => MessageState::Retrying,
+        State::Parked => MessageState::Parked,
+        State::Done => MessageState::Done,
+    };
+    let stored = Message::decode(expected.message.clone()).map_err(|e| e.to_string())?;
+    let meta = &given.meta;
+    let failures = given.failures.iter().map(|one| (one.failed_at_ms, one.attempt, &one.reason));
+    let headers = stored.headers.into_iter().map(|header| (header.name, header.value));
+    Ok(given.position == expected.position
+        && given.state == state
+        && given.with_key == expected.with_key
+        && given.attempt == expected.attempt
+        && given.published_at_ms == expected.published_at_ms
+        && (given.token, given.due_at_ms) == (told(expected.token), told(expected.due_at_ms))
+        && given.consumer == expected.consumer
+        && (&meta.id, &meta.key, &meta.subject) == (&stored.id, &stored.key, &stored.subject)
+        && (&given.body, &given.content_type) == (&stored.body, &stored.content_type)
+        && (meta.delay, meta.ttl) == (told_ms(stored.delay_ms), told_ms(stored.ttl_ms))
+        && meta.deliver_at == told_ms(stored.deliver_at_ms).map(|since| UNIX_EPOCH + since)
+        && u32::from(meta.priority) == stored.priority
+        && failures.eq(expected.failures.iter().map(|one| (one.time_ms, one.attempt, &one.reason)))
+        && meta.headers.iter().cloned().eq(headers))
+}
+
+/// A zero stands for nothing in the machine, as it does on the wire.
+fn told<T: Default + PartialEq>(number: T) -> Option<T> {
+    (number != T::default()).then_some(number)
+}
+
+fn told_ms(ms: u64) -> Option<Duration> {
+    told(ms).map(Duration::from_millis)
+}
+
+/// What a subscription takes and what it forwards are not among its settings in the log's facts, and are left
+/// out.
+pub(super) fn same_settings(given: &QueueInfo, expected: Option<&Settings>) -> bool {
+    let given = given.default_subscription.clone();
+    let given =
+        given.map(|settings| SubscriptionSettings { filter: None, forward: Forward::default(), ..settings });
+    given == expected.map(as_told)
+}
+
+/// As a client is told of them.
+fn as_told(settings: &Settings) -> SubscriptionSettings {
+    let order = match settings.order() {
+        command::Order::Total => DeliveryOrder::Total,
+        command::Order::Key => DeliveryOrder::Key,
+        command::Order::None | command::Order::Unspecified => DeliveryOrder::None,
+    };
+    let on_exhausted = match settings.on_exhausted() {
+        command::OnExhausted::Unspecified => None,
+        command::OnExhausted::Park => Some(OnExhausted::Park),
+        command::OnExhausted::ParkKey => Some(OnExhausted::ParkKey),
+        command::OnExhausted::Block => Some(OnExhausted::Block),
+        command::OnExhausted::Discard => Some(OnExhausted::Discard),
+    };
+    let on_lag = match settings.on_lag() {
+        command::OnFull::Unspecified => None,
+        command::OnFull::Reject => Some(OnFull::Reject),
+        command::OnFull::DropOldest => Some(OnFull::DropOldest),
+    };
+    SubscriptionSettings {
+        order,
+        lease: told_ms(settings.lease_ms),
+        backoff: told_ms(settings.backoff_first_ms).zip(told_ms(settings.backoff_last_ms)),
+        jitter_percent: settings.jitter_percent.and_then(|percent| u8::try_from(percent).ok()),
+        max_attempts: told(settings.max_attempts),
+        on_exhausted,
+        max_deaths: told(settings.max_deaths),
+        per_key_inflight: told(settings.per_key_inflight),
+        auto_ack: settings.auto_ack,
+        max_lag: told(settings.max_lag),
+        on_lag,
+        filter: None,
+        forward: Forward::default(),
+    }
+}
+
+pub(super) fn same_listing(given: &[QueueInfo], expected: &Listing) -> bool {
+    given.len() == expected.len()
+        && given.iter().zip(expected).all(|(given, (name, (settings, created_at_ms)))| {
+            given.name == *name
+                && given.created_at_ms == *created_at_ms
+                && same_settings(given, settings.as_ref())
+        })
+}

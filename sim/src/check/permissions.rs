@@ -1,0 +1,151 @@
+//! Checks that every committed command was allowed by its user's permissions at that log index (guarantee
+//! P13). The `replay` module checks that commands with outdated credentials are rejected.
+
+use std::collections::BTreeMap;
+
+use quorate_machine::command::{Caller, Grant, Op, Permission, PutUser, User};
+use quorate_machine::versions;
+
+use super::log::CommittedLog;
+use super::report::Report;
+use crate::world::NEXT;
+
+const CHECK: &str = "permitted";
+
+/// Users by their names, with their ids and revisions.
+#[derive(Default)]
+struct Users {
+    all: BTreeMap<String, (u64, u64, User)>,
+    last_id: u64,
+}
+
+/// Looks at every command of the log. Returns how many were some user's.
+pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
+    let (mut users, mut judged) = (Users::default(), 0);
+    if log.first() > 1 {
+        return 0; // what came before is not known
+    }
+    for index in log.first()..log.end() {
+        let Some(entry) = log.get(index) else { continue };
+        let Some(bytes) = &entry.bytes else { continue };
+        let commands = versions::read(NEXT, bytes).map_or_else(|_| Vec::new(), |batch| batch.commands);
+        for command in commands {
+            let Some(op) = command.op else { continue };
+            match users.asks(command.caller) {
+                Asks::Nobody => continue, // it is refused
+                Asks::Anybody => {}
+                Asks::Somebody(name, user) => {
+                    judged += 1;
+                    if !may(user, &op) {
+                        let what = format!("entry {index}: {name} may not do this: {op:?}");
+                        report.safety("P13", CHECK, entry.at, what);
+                    }
+                }
+            }
+            if let Op::PutUser(command) = op {
+                users.put(command);
+            }
+        }
+    }
+    judged
+}
+
+enum Asks<'a> {
+    Nobody,
+    Anybody,
+    Somebody(&'a str, &'a User),
+}
+
+impl Users {
+    fn asks(&self, caller: Option<Caller>) -> Asks<'_> {
+        match caller {
+            None => Asks::Anybody,
+            Some(Caller { user: 0, .. }) if self.all.is_empty() => Asks::Anybody,
+            Some(Caller { user, revision }) => {
+                let found = self.all.iter().find(|(_, known)| (known.0, known.1) == (user, revision));
+                found.map_or(Asks::Nobody, |(name, (_, _, user))| Asks::Somebody(name, user))
+            }
+        }
+    }
+
+    fn put(&mut self, command: PutUser) {
+        let PutUser { name, revision, user } = command;
+        let known = self.all.get(&name).map_or((0, 0), |known| (known.0, known.1));
+        if known.1 != revision || revision == 0 && user.is_none() {
+            return;
+        }
+        let before = self.all.clone();
+        match user {
+            Some(user) => {
+                self.last_id += u64::from(revision == 0);
+                let id = if revision == 0 { self.last_id } else { known.0 };
+                self.all.insert(name, (id, revision + 1, user));
+            }
+            None => drop(self.all.remove(&name)),
+        }
+        // Somebody has to be left who may do everything; else nothing has happened.
+        if !self.all.values().any(|(_, _, user)| user.is_admin()) {
+            self.last_id -= u64::from(revision == 0);
+            self.all = before;
+        }
+    }
+}
+
+/// What the guest does, by its name and in plain words; the rest is for who may do everything.
+fn may(user: &User, op: &Op) -> bool {
+    let (permission, namespace, queue) = match op {
+        Op::CreateQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::DeleteQueue(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::Purge(one) => (Permission::Manage, &one.namespace, one.name.as_str()),
+        Op::Publish(one) => (Permission::Publish, &one.namespace, one.queue.as_str()),
+        Op::Attach(one) => (Permission::Consume, &one.namespace, one.queue.as_str()),
+        // Sessions of its own.
+        Op::OpenProducer(one) => {
+            return user.grants.iter().filter(|grant| is_there(grant, &one.namespace)).any(|grant| {
+                grant.permissions.contains(&Permission::Publish.into())
+                    || grant.permissions.contains(&Permission::Admin.into())
+            });
+        }
+        Op::CloseProducer(_) | Op::Credit(_) | Op::Detach(_) | Op::Settle(_) => return true,
+        // Of the whole cluster.
+        _ => (Permission::Admin, &"*".to_owned(), ""),
+    };
+    user.grants.iter().filter(|grant| is_there(grant, namespace)).any(|grant| {
+        let is_named = match grant.pattern.split_once('*') {
+            Some((begin, _)) => queue.starts_with(begin),
+            None => grant.pattern == queue,
+        };
+        let gives = |permission: Permission| grant.permissions.contains(&permission.into());
+        gives(Permission::Admin) || gives(permission) && is_named
+    })
+}
+
+fn is_there(grant: &Grant, namespace: &str) -> bool {
+    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    ["*", namespace].contains(&grant.namespace.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::command::Purge;
+
+    use super::*;
+
+    #[test]
+    fn only_what_is_granted_is_permitted() {
+        let grant = |pattern: &str, permission: Permission| Grant {
+            namespace: "*".into(),
+            pattern: pattern.into(),
+            permissions: vec![permission.into()],
+            ..Grant::default()
+        };
+        let purge = |name: &str| Op::Purge(Purge { name: name.into(), ..Purge::default() });
+        let user = User { grants: vec![grant("a*", Permission::Manage)], ..User::default() };
+        assert!(may(&user, &purge("ab")) && !may(&user, &purge("b")));
+        let other = User { grants: vec![grant("a*", Permission::Peek)], ..User::default() };
+        assert!(!may(&other, &purge("ab")));
+        let elsewhere = Grant { namespace: "shop".into(), ..grant("a*", Permission::Manage) };
+        assert!(!may(&User { grants: vec![elsewhere], ..User::default() }, &purge("ab")));
+        assert!(may(&User { grants: vec![grant("*", Permission::Admin)], ..User::default() }, &purge("b")));
+    }
+}

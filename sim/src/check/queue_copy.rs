@@ -1,0 +1,84 @@
+//! Checks in the committed log that the copy of a queue is a prefix of its source, in order and without
+//! duplicates, however often copying is interrupted (guarantee P6).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_machine::command::Transact;
+use quorate_machine::reply::{Outcome, Reply};
+
+use super::report::Report;
+use super::scheduled::messages;
+use crate::workload::{COPIED, COPIES};
+
+const CHECK: &str = "copied-once";
+
+/// The bodies in both queues, in the order of the log.
+#[derive(Debug, Default)]
+pub(super) struct Copied {
+    originals: Vec<Bytes>,
+    copies: Vec<Bytes>,
+}
+
+impl Copied {
+    /// Takes up a transaction with its answer.
+    pub(super) fn add(&mut self, command: &Transact, outcome: &Outcome) {
+        if !matches!(outcome, Ok(Reply::Transacted(done)) if !done.duplicate) {
+            return;
+        }
+        for publish in &command.publish {
+            let bodies = messages(publish).map(|message| message.body);
+            match publish.queue.as_str() {
+                COPIED => self.originals.extend(bodies),
+                COPIES => self.copies.extend(bodies),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns how many messages were copied.
+    pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
+        let pairs = self.copies.iter().enumerate();
+        let wrong = pairs.map(|(nth, copy)| (nth, copy, self.originals.get(nth)));
+        if let Some((nth, copy, original)) = wrong.into_iter().find(|(_, copy, is)| *is != Some(*copy)) {
+            let what = format!("copy {nth} is of {copy:?}, and message {nth} is {original:?}");
+            report.safety("P6", CHECK, at, what);
+        }
+        self.copies.len() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+    use quorate_machine::command::PublishTo;
+    use quorate_machine::message::Message;
+    use quorate_machine::reply::{Refusal, Transacted};
+
+    use super::*;
+
+    fn published(queue: &str, body: &'static str) -> Transact {
+        let message = Message { body: body.into(), ..Message::default() }.encode_to_vec();
+        let lengths = vec![message.len() as u32];
+        let publish =
+            PublishTo { queue: queue.into(), lengths, messages: message.into(), ..PublishTo::default() };
+        Transact { publish: vec![publish], ..Transact::default() }
+    }
+
+    fn found(copies: &[&'static str]) -> u64 {
+        let (done, mut report) = (Ok(Reply::Transacted(Transacted::default())), Report::default());
+        let mut copied = Copied::default();
+        ["1", "2", "3"].iter().for_each(|body| copied.add(&published(COPIED, body), &done));
+        copies.iter().for_each(|body| copied.add(&published(COPIES, body), &done));
+        copied.add(&published(COPIES, "1"), &Err(Refusal::StaleLease));
+        assert_eq!(copied.check(Duration::ZERO, &mut report), copies.len() as u64);
+        report.found()
+    }
+
+    #[test]
+    fn copies_that_are_not_the_messages_are_seen() {
+        assert_eq!([found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])], [0; 3]);
+        assert_eq!([found(&["1", "1"]), found(&["2"]), found(&["1", "3"])], [1; 3]);
+        assert_eq!(found(&["1", "2", "3", "3"]), 1);
+    }
+}

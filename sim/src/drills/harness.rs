@@ -1,0 +1,245 @@
+//! The harness for drills: a three-node cluster under load, with helpers for operator actions.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_client::{Client, Error};
+
+use super::orders::{self, Books};
+use crate::disk::{Failure, Image, Loss};
+use crate::faults::leader;
+use crate::plan::Plan;
+use crate::seed::Rng;
+use crate::world::{DiskSpeed, Phase, World, WorldOptions};
+
+pub(super) const NODES: Range<usize> = 0..3;
+/// The hosts of the two clients.
+pub(super) const LOAD: usize = 0;
+pub(super) const OPERATOR: usize = 1;
+/// All that has to happen happens within this.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Some twenty orders fill the log.
+const LOG_BYTES: u64 = 128 << 10;
+
+/// The error says what went wrong, for people.
+pub(super) type Outcome<T = ()> = Result<T, String>;
+
+pub(super) const fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+/// The cluster, workload and operator client of a drill.
+pub(super) struct Stage {
+    pub world: World,
+    pub books: Rc<Books>,
+    pub rng: Rng,
+    /// All other nodes are started again when they are down.
+    pub kept_down: BTreeSet<usize>,
+    /// Those that met a disk operation.
+    pub power_failures: u64,
+}
+
+impl Stage {
+    pub fn new(seed: u64, snapshot_rate: u64, dir: &Path) -> Outcome<Self> {
+        let plan = Plan::of_kinds(seed, NODES.len(), &[], Duration::ZERO);
+        let world = World::new(&WorldOptions {
+            raft: quorate_raft::Settings {
+                log_bytes_max: LOG_BYTES,
+                snapshot_bytes_per_second: snapshot_rate,
+                ..Default::default()
+            },
+            latency: (ms(1), ms(3)),
+            disk: DiskSpeed { latency: (ms(1), ms(3)) },
+            // A node that finds damage must not get over it unseen.
+            rejoin: false,
+            nodes_move: true,
+            program: quorate_machine::Versions::OWN,
+            ..plan.world(dir, 2)
+        });
+        let (books, kept_down, power_failures) = Default::default();
+        let mut stage = Self { world, books, rng: Rng::new(seed, "drill"), kept_down, power_failures };
+        stage.ask("create the queues", orders::open)?;
+        let books = Rc::clone(&stage.books);
+        stage.assign(LOAD, move |client| Rc::clone(&books).work(client));
+        stage.work(10)?;
+        Ok(stage)
+    }
+
+    pub fn assign<F: Future<Output = ()> + 'static>(
+        &mut self,
+        host: usize,
+        work: impl Fn(Client) -> F + 'static,
+    ) {
+        let here = Rc::clone(&self.world.clients[host]);
+        self.world.clients[host]
+            .assign(move || work(here.connect_to_all(CALL_TIMEOUT).expect("lawful settings")));
+        self.world.start_client(host);
+    }
+
+    fn step(&mut self) -> Outcome {
+        for node in NODES {
+            let host = &self.world.nodes[node];
+            match host.phase() {
+                Phase::Ended(ended) => return Err(format!("{} has ended: {}", host.name(), ended.says)),
+                Phase::Down if !self.kept_down.contains(&node) && self.rng.percent(1) => {
+                    self.world.start(node)
+                }
+                _ => {}
+            }
+        }
+        let armed: Vec<_> =
+            self.world.nodes.iter().filter(|host| host.is_up()).map(|host| host.medium()).collect();
+        self.world.step()?;
+        let has_failed = |loss: &Loss| *loss != Loss::Nothing;
+        self.power_failures +=
+            armed.iter().filter_map(|disk| disk.borrow().lost()).filter(has_failed).count() as u64;
+        self.books.broken.take().map_or(Ok(()), Err)
+    }
+
+    pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {
+        let end = self.world.elapsed() + WAIT_TIMEOUT;
+        while !is_so(self) {
+            self.step()?;
+            if self.world.elapsed() > end {
+                let phases: Vec<Phase> = self.world.nodes.iter().map(|node| node.phase()).collect();
+                return Err(format!("not in time: {what}; {phases:?} at {end:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn wait(&mut self, time: Duration) -> Outcome {
+        let end = self.world.elapsed() + time;
+        self.until("time passes", |stage| stage.world.elapsed() >= end)
+    }
+
+    /// Waits until so many more orders are settled.
+    pub fn work(&mut self, orders: u64) -> Outcome {
+        let goal = self.books.published.get() + orders;
+        self.until("the work goes on", |stage| stage.books.settled.get() >= goal)
+    }
+
+    /// The operator does this until it succeeds.
+    pub fn ask<T: 'static, F>(
+        &mut self,
+        what: &str,
+        call: impl Fn(Client) -> F + Clone + 'static,
+    ) -> Outcome<T>
+    where
+        F: Future<Output = Result<T, Error>> + 'static,
+    {
+        let last = Rc::new(RefCell::new(None));
+        let answer = Rc::clone(&last);
+        self.assign(OPERATOR, move |client| {
+            let (call, answer) = (call.clone(), Rc::clone(&answer));
+            async move {
+                while !matches!(*answer.borrow(), Some(Ok(_))) {
+                    let outcome = call(client.clone()).await;
+                    *answer.borrow_mut() = Some(outcome);
+                    tokio::time::sleep(ms(100)).await;
+                }
+            }
+        });
+        let waited = self.until(what, |_| matches!(*last.borrow(), Some(Ok(_))));
+        self.world.kill_client(OPERATOR);
+        match (waited, last.take()) {
+            (Ok(()), Some(Ok(answer))) => Ok(answer),
+            (waited, last) => Err(format!(
+                "{}; answered {:?}",
+                waited.err().unwrap_or_default(),
+                last.and_then(Result::err)
+            )),
+        }
+    }
+
+    /// The same about one node, by its name.
+    pub fn ask_about<T: 'static, F>(
+        &mut self,
+        node: usize,
+        what: &str,
+        call: impl Fn(Client, String) -> F + Clone + 'static,
+    ) -> Outcome<T>
+    where
+        F: Future<Output = Result<T, Error>> + 'static,
+    {
+        let name = self.world.nodes[node].name();
+        self.ask(what, move |client| call(client, name.clone()))
+    }
+
+    pub fn leader(&mut self) -> Outcome<usize> {
+        self.until("a leader", |stage| leader(&stage.world).is_some())?;
+        Ok(leader(&self.world).expect("it was waited for"))
+    }
+
+    pub fn any_node(&mut self) -> usize {
+        self.rng.below(NODES.len() as u64) as usize
+    }
+
+    /// The power of a node fails at one of its next so many disk operations.
+    pub fn fail_power_within(&mut self, node: usize, ops: u64) {
+        let disk = self.world.nodes[node].medium();
+        let op = disk.borrow().ops() + self.rng.below(ops);
+        let (after, loss) = [(false, Loss::Torn), (false, Loss::Unsynced), (true, Loss::Unsynced)]
+            [self.rng.below(3) as usize];
+        disk.borrow_mut().trouble.failure = Some(Failure { op, after, loss });
+    }
+
+    /// Stops a node in good order, unless its power fails meanwhile. It starts again soon.
+    pub fn stop(&mut self, node: usize) -> Outcome {
+        self.fail_power_within(node, 20);
+        self.world.nodes[node].ask_to_stop();
+        self.until("a node stops", |stage| !stage.world.nodes[node].is_up())
+    }
+
+    pub fn lose_disk(&mut self, node: usize) {
+        self.world.crash(node, Loss::Unsynced);
+        self.world.nodes[node].with_image(|image| *image = Image::default());
+    }
+
+    /// Whether the nodes run, and know of each other as the only members, with votes.
+    pub fn is_whole(&self) -> bool {
+        let shards: Vec<_> = self.world.nodes.iter().filter_map(|node| node.shard()).collect();
+        shards.len() == NODES.len()
+            && shards.iter().all(|shard| {
+                let membership = shard.replica.membership();
+                let all_vote = shards.iter().all(|other| membership.is_voter(other.replica.node_id()));
+                all_vote && membership.committed && membership.members.len() == NODES.len()
+            })
+    }
+
+    /// Waits until the cluster is whole, works, and no node lags.
+    pub fn heal(&mut self) -> Outcome {
+        self.world.nodes.iter().for_each(|node| node.medium().borrow_mut().trouble.failure = None);
+        self.until("three voters", Self::is_whole)?;
+        self.work(3)?;
+        self.until("all nodes have the same state", |stage| {
+            let digest =
+                |node: usize| stage.world.nodes[node].shard()?.replica.status().ok().map(|s| s.digest);
+            digest(0).is_some() && NODES.map(digest).all(|other| other == digest(0))
+        })
+    }
+
+    /// Each node reads all of its files, and has the right orders as a leader.
+    pub fn audit(&mut self) -> Outcome {
+        self.heal()?;
+        self.books.is_closed.set(true);
+        for node in NODES {
+            self.ask_about(node, "scrub and lead", async |client, name| {
+                client.cluster().scrub(&name, None).await?;
+                client.cluster().transfer_leader(Some(&name)).await
+            })?;
+            let books = Rc::clone(&self.books);
+            self.ask("balance the books", move |client| {
+                let books = Rc::clone(&books);
+                async move { books.balance(client).await?.then_some(()).ok_or(Error::Closed("orders are open")) }
+            })?;
+        }
+        self.books.is_closed.set(false);
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! The order-processing workload that runs during drills, and its consistency checks.
+//!
+//! One transaction publishes a numbered order and increments a counter. Another acknowledges it and
+//! increments a second counter. This exposes lost, duplicated and reordered messages immediately. An archive
+//! queue keeps copies of recent orders.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{
+    Client, DeliveryOrder, Error, KvEntry, OnFull, QueueSettings, Start, SubscriptionSettings,
+};
+use tokio::time::sleep;
+
+/// How many orders the archive keeps.
+const ARCHIVED: u64 = 100;
+/// Between two orders, and two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What was acknowledged. Only a drill that loses data takes any of it back.
+#[derive(Default)]
+pub(super) struct Books {
+    pub published: Cell<u64>,
+    pub settled: Cell<u64>,
+    /// No further order is published.
+    pub is_closed: Cell<bool>,
+    /// The first thing that was wrong.
+    pub broken: RefCell<Option<String>>,
+    position: Cell<u64>,
+    token: Cell<u64>,
+    version: Cell<u64>,
+}
+
+/// Long enough to stay in the log.
+pub(super) fn body(number: u64) -> Bytes {
+    format!("{number:08}").repeat(256).into()
+}
+
+/// Creates the queues, unless they are there.
+pub(super) async fn open(client: Client) -> Result<(), Error> {
+    let (lease, backoff) = (Some(Duration::from_secs(1)), Some((PAUSE, PAUSE)));
+    let in_turn = SubscriptionSettings { order: DeliveryOrder::Total, lease, backoff, ..Default::default() };
+    client.queues().create("orders", in_turn).await?;
+    let last =
+        QueueSettings { max_length: Some(ARCHIVED), on_full: Some(OnFull::DropOldest), ..Default::default() };
+    client.queues().create("archive", last).await.map(drop)
+}
+
+/// All bodies of a queue.
+pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, Error> {
+    let (mut reader, mut all) = (client.queues().read(queue, Start::Earliest, 0, false), Vec::new());
+    while let Some(message) = reader.next().await {
+        all.push(message?.body);
+    }
+    Ok(all)
+}
+
+impl Books {
+    /// Never ends. A call that fails changes nothing in the books.
+    pub async fn work(self: Rc<Self>, client: Client) {
+        let publishing = async {
+            loop {
+                sleep(PAUSE).await;
+                if !self.is_closed.get() {
+                    drop(self.publish(&client).await);
+                }
+            }
+        };
+        let settling = async {
+            loop {
+                sleep(PAUSE).await;
+                drop(self.settle(&client).await);
+            }
+        };
+        Box::pin(futures::future::join(publishing, settling)).await;
+    }
+
+    /// Whether all orders are settled. Then the archive must have the last ones.
+    pub async fn balance(self: Rc<Self>, client: Client) -> Result<bool, Error> {
+        let (settled, _) = self.count(&client, "settled", &self.settled).await?;
+        let archive = bodies(&client, "archive").await?;
+        let (published, _) = self.count(&client, "published", &self.published).await?;
+        let last = (published.saturating_sub(ARCHIVED) + 1..=published).map(body);
+        self.demand(settled < published || last.eq(archive), || "the archive lacks orders".into());
+        Ok(settled == published)
+    }
+
+    async fn publish(&self, client: &Client) -> Result<(), Error> {
+        let (last, seen) = self.count(client, "published", &self.published).await?;
+        let counted = client
+            .transaction()
+            .require_unchanged("published", seen.as_ref())
+            .put_json("published", &(last + 1));
+        let [orders, archive] = ["orders", "archive"].map(|name| client.raw_queue(name));
+        let done =
+            counted.publish(&orders, body(last + 1)).publish(&archive, body(last + 1)).commit().await?;
+        self.published.set(last + 1);
+        self.grows("position", &self.position, done.published[0].receipts[0].position);
+        self.grows("version", &self.version, done.versions[0]);
+        Ok(())
+    }
+
+    async fn settle(&self, client: &Client) -> Result<(), Error> {
+        let consumer =
+            client.raw_queue("orders").consumer().credit(1).session_timeout(Duration::from_secs(2));
+        let mut consumer = consumer.attach().await?;
+        while let Some(Ok(order)) = consumer.next().await {
+            let (last, seen) = self.count(client, "settled", &self.settled).await?;
+            let counted = client.transaction().require_unchanged("settled", seen.as_ref());
+            counted.put_json("settled", &(last + 1)).ack(&order).commit().await?;
+            self.demand(order.value == body(last + 1), || format!("order {} was not the next", last + 1));
+            self.settled.set(last + 1);
+            self.grows("token", &self.token, order.token);
+        }
+        Ok(())
+    }
+
+    async fn count(
+        &self,
+        client: &Client,
+        key: &str,
+        known: &Cell<u64>,
+    ) -> Result<(u64, Option<KvEntry>), Error> {
+        let before = known.get();
+        let seen = client.kv().get(key).await?;
+        let (count, least) = (seen.as_ref().map_or(Ok(0), KvEntry::json)?, before.min(known.get()));
+        self.demand(count >= least, || format!("{least} orders were {key}, and {count} are left"));
+        Ok((count, seen))
+    }
+
+    fn grows(&self, what: &str, last: &Cell<u64>, next: u64) {
+        let last = last.replace(next);
+        self.demand(next > last, || format!("{what} {next} follows {last}"));
+    }
+
+    fn demand(&self, holds: bool, otherwise: impl FnOnce() -> String) {
+        if !holds {
+            self.broken.borrow_mut().get_or_insert_with(otherwise);
+        }
+    }
+}

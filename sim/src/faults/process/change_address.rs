@@ -1,0 +1,42 @@
+//! Restarts nodes with new addresses. Each moved node is given the current address list, and the remaining
+//! nodes learn the addresses from their peers.
+
+use super::Site;
+use crate::disk::Loss;
+use crate::faults::{Work, has_formed};
+use crate::plan::Whom;
+
+/// A change of node addresses.
+pub(in crate::faults) struct Move {
+    /// Nobody: all at once.
+    whom: Option<Whom>,
+    loss: Loss,
+    nodes: Vec<usize>,
+}
+
+impl Move {
+    pub(in crate::faults) fn new(whom: Option<Whom>, loss: Loss) -> Self {
+        Move { whom, loss, nodes: Vec::new() }
+    }
+}
+
+impl Work for Move {
+    fn begin(&mut self, site: &mut Site<'_>) -> String {
+        // New nodes know each other only by the list, so all of them have to start with the new one.
+        self.nodes = match self.whom.filter(|_| has_formed(site.world)) {
+            Some(whom) => vec![site.find(whom)],
+            None => (0..site.world.nodes.len()).collect(),
+        };
+        for &node in &self.nodes {
+            site.ledger.keep_down(node);
+            site.world.crash(node, self.loss);
+            site.world.nodes[node].relocate();
+        }
+        let names: Vec<String> = self.nodes.iter().map(|node| site.world.nodes[*node].name()).collect();
+        format!("{}, losing {:?}", names.join(", "), self.loss)
+    }
+
+    fn end(&mut self, site: &mut Site<'_>) {
+        self.nodes.iter().for_each(|node| site.ledger.let_up(site.world, *node));
+    }
+}

@@ -1,0 +1,19 @@
+//! Acknowledges a delivery. The checker finds its log entry by queue, position and lease token.
+
+use super::Delivery;
+use crate::history::{Answer, How};
+use crate::workload::context::Cx;
+use crate::workload::settle::{Later, settle};
+
+/// Acknowledges it and waits for the answer.
+pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
+    let (position, token) = (delivery.position, delivery.token);
+    settle(cx, queue, position, token, How::Ack, delivery.ack()).await
+}
+
+/// Acknowledges it together with others.
+pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery) -> Later {
+    let later = Later::new(cx, queue, &delivery, How::Ack);
+    delivery.ack_later();
+    later
+}

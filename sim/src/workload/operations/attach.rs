@@ -1,0 +1,35 @@
+//! Attaches a consumer to a queue. The consumer's name contains the operation ID, so that the checker can
+//! find its log entry.
+
+use std::time::Duration;
+
+use super::Consumer;
+use crate::history::{Answer, Call};
+use crate::workload::context::Cx;
+
+/// Some consumers have so few bytes that these hold them up, and not the number of messages.
+fn few_bytes(credit: u32) -> u64 {
+    if credit.is_multiple_of(3) { u64::from(credit) * 20 } else { 0 }
+}
+
+/// Attaches to a queue's only subscription.
+pub(crate) async fn call(
+    cx: &Cx,
+    queue: &str,
+    credit: u32,
+    session_timeout_ms: u64,
+) -> Result<Consumer, Answer> {
+    let op = cx.invoke(Call::Attach { queue: queue.to_owned(), credit, session_timeout_ms });
+    let attaching = cx
+        .client
+        .raw_queue(queue)
+        .consumer()
+        .credit(credit)
+        .credit_bytes(few_bytes(credit))
+        .session_timeout(Duration::from_millis(session_timeout_ms))
+        .name(format!("op{}", op.0))
+        .attach();
+    let result = cx.bounded(attaching).await;
+    cx.complete(op, result.as_ref().map_or_else(Clone::clone, |_| Answer::Done));
+    result
+}

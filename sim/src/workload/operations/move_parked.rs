@@ -1,0 +1,25 @@
+//! Moves parked (dead-lettered) messages to another queue, or edits one.
+
+use std::time::Duration;
+
+use quorate_client::Selector;
+
+use crate::history::Answer;
+use crate::workload::context::Cx;
+
+/// Does it, or forgets it half way.
+pub(crate) async fn call(
+    cx: &Cx,
+    (queue, name): (&str, &str),
+    to: &str,
+    which: Selector,
+    patience: Duration,
+) -> Result<(), Answer> {
+    let mut moving = cx.client.move_parked(queue, to).subscription(name);
+    moving = match which.from_position {
+        position if queue == to => moving.corrected(position.max(1), "corrected"),
+        _ => moving.which(which),
+    };
+    let work = async { tokio::time::timeout(patience, moving.run()).await.unwrap_or(Ok(())) };
+    cx.manage(queue, "move_parked", work).await
+}

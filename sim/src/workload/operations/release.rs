@@ -1,0 +1,34 @@
+//! Returns a delivered message to its queue, optionally with a delay. The checker finds its log entry by
+//! queue, position and lease token.
+
+use std::time::Duration;
+
+use quorate_client::Outcome;
+
+use super::Delivery;
+use crate::history::{Answer, How};
+use crate::seed::Rng;
+use crate::workload::context::Cx;
+use crate::workload::settle::{Later, settle};
+
+/// Gives it back, for so many milliseconds if that is said, and waits for the answer.
+pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Answer {
+    let (position, token) = (delivery.position, delivery.token);
+    settle(cx, queue, position, token, How::Release(after_ms), delivery.settle(outcome(after_ms))).await
+}
+
+/// Gives it back together with others.
+pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery, after_ms: Option<u64>) -> Later {
+    let later = Later::new(cx, queue, &delivery, How::Release(after_ms));
+    delivery.settle_later(outcome(after_ms));
+    later
+}
+
+fn outcome(after_ms: Option<u64>) -> Outcome {
+    Outcome::Release { after: after_ms.map(Duration::from_millis) }
+}
+
+/// Mostly at once.
+pub(crate) fn sample(rng: &mut Rng) -> Option<u64> {
+    rng.percent(25).then(|| rng.magnitude(1, 4000))
+}
