@@ -175,6 +175,25 @@ pub enum Call {
         /// Its publishes to queues that the history tracks.
         sends: Vec<Sent>,
     },
+    /// Publishes messages through an exchange, in one transaction.
+    PublishVia {
+        /// The exchange.
+        exchange: String,
+        /// The number of messages.
+        messages: u64,
+    },
+    /// Declares a queue that can be bound to exchanges, and has a dead-letter exchange.
+    DeclareQueue {
+        /// Its name.
+        queue: String,
+    },
+    /// Receives messages from such a queue, and may reject them.
+    ConsumeRouted {
+        /// The queue.
+        queue: String,
+        /// The most messages that it leases.
+        messages: u64,
+    },
     /// Reads a key of the KV.
     GetKv {
         /// The key.
@@ -253,6 +272,8 @@ pub enum Answer {
         /// The positions of its messages, in the order of [`Call::Transact`]'s `sends`.
         positions: Vec<u64>,
     },
+    /// The queue and position of each copy that [`Call::PublishVia`] stored.
+    Routed(Vec<(String, u64)>),
     /// See [`Call::GetKv`].
     Kv(Snapshot),
     /// See [`Call::Stat`].

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_simpoint::{Applied, Bug, Component, Probe};
 
+use crate::plan::Profile;
 use crate::seed::Rng;
 
 /// What a row that is read or written costs: lookups in a tree, a checksum, a copy. A million messages that
@@ -72,6 +73,7 @@ pub(crate) struct Points {
     seed: u64,
     odd: Cell<bool>,
     insisted: Cell<Option<&'static str>>,
+    profile: RefCell<Profile>,
     bugs: Vec<Bug>,
     sites: RefCell<BTreeMap<&'static str, Site>>,
     planted: Cell<u64>,
@@ -104,6 +106,7 @@ impl Points {
             seed,
             odd: Cell::new(odd),
             insisted: Cell::new(None),
+            profile: RefCell::default(),
             bugs,
             sites: RefCell::default(),
             planted: Cell::new(0),
@@ -124,6 +127,11 @@ impl Points {
             look(*host, *component, *held);
             held.most = held.now;
         }
+    }
+
+    /// Takes the hooks and the entry size that a profile fixes.
+    pub(crate) fn follow(&self, profile: &Profile) {
+        self.profile.replace(profile.clone());
     }
 
     /// The site behaves oddly each time, whatever the others do.
@@ -163,7 +171,12 @@ impl Probe for Points {
         let mut sites = self.sites.borrow_mut();
         let site = sites.entry(name).or_insert_with(|| {
             let mut rng = Rng::new(self.seed, name);
-            let percent = if rng.percent(ON_PERCENT) { *rng.pick(&[1, 5, 25, 25, 60]) } else { 0 };
+            let profile = self.profile.borrow();
+            let percent = match profile.hooks.iter().find(|(hook, _)| hook == name) {
+                Some((_, percent)) => *percent,
+                None if !profile.plain && rng.percent(ON_PERCENT) => *rng.pick(&[1, 5, 25, 25, 60]),
+                None => 0,
+            };
             Site { percent, rng, fired: 0 }
         });
         let fires = site.rng.percent(site.percent);
@@ -185,7 +198,8 @@ impl Probe for Points {
     /// same.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
-        (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]))
+        let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));
+        self.profile.borrow().entry_rows.or(drawn)
     }
 
     fn applied(&self, what: Applied<'_>) {

@@ -1,8 +1,8 @@
-//! One run of one seed, from the first tick to the verdict.
+//! Runs one seed, from the first tick to the verdict.
 //!
-//! The cluster forms and works while faults come and go; then everything is healed, and what must be true in
-//! the end has a bounded time to become true: every node that may come back serves, the clients' work is
-//! drained, all nodes hold the same. Then the whole history is checked.
+//! Clients work while faults come and go. Then all faults are healed, and within a time limit every
+//! recoverable node must serve, the queues must drain and the replicas must agree. Finally the whole history
+//! is checked.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::disk::Loss;
 use crate::faults::{Faults, leader};
 use crate::history::{Event, History};
 use crate::interpose::{self, NotInterposed};
-use crate::plan::Plan;
+use crate::plan::{Plan, Profile};
 use crate::probe::Points;
 use crate::seed::Rng;
 use crate::summary::{Counts, Figures, Summary, Verdict};
@@ -37,7 +37,7 @@ const CONVERGE_MAX: Duration = Duration::from_secs(30);
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 /// After that, all nodes have applied the same within this.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
-/// In so many of 100 seeds the sites in the product's code may be odd.
+/// The percentage of seeds in which `buggify` hooks may fire.
 const ODD_PERCENT: u64 = 60;
 /// Events of the history that are shown around a violation.
 const SHOWN_EVENTS: usize = 40;
@@ -51,7 +51,7 @@ pub struct RunOptions {
     pub seconds: u64,
     /// Faults of the plan that are left out, by their number.
     pub without: BTreeSet<usize>,
-    /// Whether the sites in the product's code may be odd.
+    /// Whether `buggify` hooks may fire.
     pub odd: bool,
     /// Whether [`Finished::excerpt`] is the whole history.
     pub whole_history: bool,
@@ -74,23 +74,22 @@ pub struct Finished {
     pub excerpt: Vec<String>,
 }
 
-/// The plan of a seed, for people.
-pub fn describe(options: &RunOptions) -> String {
-    Plan::from_seed(options.seed, options.seconds).without(&options.without).to_string()
-}
-
 /// Runs a seed, on a thread that nothing else has used. Once per process.
 ///
 /// # Errors
 /// [`NotInterposed`].
 pub fn run(options: &RunOptions) -> Result<Finished, NotInterposed> {
-    interpose::on_a_fresh_thread(|| run_here(options))
+    run_with(options, &Profile::default())
 }
 
-fn run_here(options: &RunOptions) -> Result<Finished, NotInterposed> {
+pub(crate) fn run_with(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInterposed> {
+    interpose::on_a_fresh_thread(|| run_here(options, profile))
+}
+
+fn run_here(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInterposed> {
     interpose::arm(options.seed)?;
     let started = interpose::real_now();
-    let mut run = Run::new(options);
+    let mut run = Run::new(options, profile);
     let crashed = run.go().err();
     let mut finished = run.finish(crashed, options.whole_history);
     finished.summary.figures.real_ms = (interpose::real_now() - started).as_millis() as u64;
@@ -120,10 +119,9 @@ struct Run {
 }
 
 impl Run {
-    fn new(options: &RunOptions) -> Self {
-        let plan = Plan::from_seed(options.seed, options.seconds).without(&options.without);
-        let work =
-            WorkloadPlan::from_seed(&mut Rng::new(options.seed, "workload")).with_routing(options.seed);
+    fn new(options: &RunOptions, profile: &Profile) -> Self {
+        let plan = Plan::new(options.seed, options.seconds, profile).without(&options.without);
+        let work = WorkloadPlan::new(options.seed, profile);
         let history = Rc::new(History::default());
         let checker = Rc::new(RefCell::new(Checker::new(Rc::clone(&history))));
         let mut world = World::new(&plan.world(&options.dir, Workload::clients(&work)));
@@ -145,8 +143,10 @@ impl Run {
             let here = clocks.iter().find(|node| node.is_here()).or_else(|| clocks.first());
             here.map_or(0, |node| node.clock.now_ms())
         };
-        let odd = options.odd && Rng::new(options.seed, "odd").percent(ODD_PERCENT);
+        let odd =
+            options.odd && (!profile.hooks.is_empty() || Rng::new(options.seed, "odd").percent(ODD_PERCENT));
         let points = Points::new(options.seed, odd, options.bug, clock_ms, on_applied);
+        points.follow(profile);
         let (nodes, clients) = (world.nodes.clone(), world.clients.clone());
         points.know_hosts(move || {
             let caller = tokio::runtime::Handle::try_current().ok()?.id();

@@ -1,4 +1,5 @@
-//! P8, P12: a hostile client takes bounded memory, and the others are still served.
+//! A hostile client takes bounded memory (P12). The simulator's `neighbours` drill checks that others keep
+//! their rate.
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -229,6 +229,8 @@ bugs! {
 
     /// Whatever clients send is let in, however much has no answer yet.
     AdmissionUnbounded = "admission-unbounded", "P12";
+    /// Small requests wait for the memory that large, half-sent ones hold.
+    RequestBudgetShared = "request-budget-shared", "P12";
 
     // The members.
     /// The id of a new member is one above the highest that there is, though a removed member may have had

@@ -322,6 +322,9 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
         Call::OpenProducer { .. }
         | Call::CloseProducer { .. }
         | Call::Transact { .. }
+        | Call::PublishVia { .. }
+        | Call::DeclareQueue { .. }
+        | Call::ConsumeRouted { .. }
         | Call::GetKv { .. }
         | Call::ListQueues
         | Call::Members

@@ -1,4 +1,4 @@
-//! `quorate-sim drill`: one drill, in this process.
+//! `quorate-sim drill`: runs one scripted scenario, such as a restore or an upgrade, under load.
 
 use std::process::ExitCode;
 

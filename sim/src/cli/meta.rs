@@ -1,4 +1,4 @@
-//! `quorate-sim meta`: a seed that does not repeat itself proves nothing.
+//! `quorate-sim meta`: checks determinism by running each seed twice and comparing the output byte for byte.
 
 use std::io::Read;
 use std::ops::Range;

@@ -12,7 +12,7 @@ use super::fail;
 use quorate_simpoint::Bug;
 
 use super::process::{self, Concluded, Task};
-use crate::plan::Plan;
+use crate::plan::{Plan, Profile};
 use crate::summary::Verdict;
 
 /// Finds a smaller run that fails like a seed does.
@@ -24,6 +24,9 @@ pub(super) struct Args {
     /// How long the cluster works before it is healed, in simulated seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    #[arg(long, default_value = "", hide_default_value = true)]
+    profile: Profile,
     /// With this deliberate bug
     #[arg(long, value_name = "BUG", value_parser = super::bug)]
     plant: Option<Bug>,
@@ -48,6 +51,7 @@ fn smallest(args: &Args) -> std::io::Result<ExitCode> {
     let base = Task {
         seed: args.seed,
         seconds: args.seconds,
+        profile: args.profile.text.clone(),
         bug: args.plant,
         scratch: scratch.path().to_owned(),
         output: scratch.path().join("out"),
@@ -61,7 +65,7 @@ fn smallest(args: &Args) -> std::io::Result<ExitCode> {
     }
     let check = first.summary.check.clone();
     let mut search = Search { base, verdict: first.summary.verdict, check, runs: 1 };
-    let faults = Plan::from_seed(args.seed, args.seconds).faults.len();
+    let faults = Plan::new(args.seed, args.seconds, &args.profile).faults.len();
     let kept = search.faults((0..faults).collect())?;
     search.base.without = (0..faults).filter(|number| !kept.contains(number)).collect();
     if search.fails(&Task { calm: true, ..search.base.clone() })?.is_some() {

@@ -1,4 +1,4 @@
-//! The `quorate-sim` command: one verb a file.
+//! The `quorate-sim` command line. Each subcommand has its own file.
 
 mod drill;
 mod meta;

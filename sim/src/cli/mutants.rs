@@ -1,4 +1,5 @@
-//! `quorate-sim mutants`: a harness that finds nothing in a broken product finds nothing at all.
+//! `quorate-sim mutants`: tests the simulator itself. It enables each planted bug under the fault profile in
+//! `sim/mutants.txt`, and counts the seeds in which the expected check fails.
 
 use std::ops::Range;
 use std::path::Path;
@@ -9,6 +10,7 @@ use quorate_simpoint::Bug;
 
 use super::process::{self, Task};
 use super::{fail, seeds};
+use crate::plan::Profile;
 use crate::summary::Verdict;
 
 /// A run that takes longer than this in real time hangs.
@@ -18,17 +20,20 @@ const LIMIT: Duration = Duration::from_secs(300);
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The seeds that each bug is tried with
-    #[arg(long, value_parser = seeds, default_value = "0..30", value_name = "A..B")]
+    #[arg(long, value_parser = seeds, default_value = "0..20", value_name = "A..B")]
     seeds: Range<u64>,
-    /// Only these bugs
+    /// These bugs; default all that have a recorded profile
     #[arg(long, value_delimiter = ',', value_name = "BUGS", value_parser = super::bug)]
     bugs: Vec<Bug>,
     /// How many run at once; default one per core
     #[arg(long)]
     jobs: Option<usize>,
-    /// How long each cluster works before it is healed, in simulated seconds
-    #[arg(long, default_value_t = 30)]
-    seconds: u64,
+    /// How long each cluster works before it is healed, in simulated seconds; default as recorded for the bug
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// Tries this profile instead of the recorded one, and accepts any check
+    #[arg(long)]
+    profile: Option<Profile>,
     /// A bug is done with at the first seed that catches it
     #[arg(long)]
     first: bool,
@@ -37,11 +42,53 @@ pub(super) struct Args {
     list: bool,
 }
 
+/// How a bug is caught.
+struct Recipe {
+    /// One of them must fail. Empty: any.
+    checks: Vec<&'static str>,
+    seconds: u64,
+    profile: String,
+}
+
+impl Recipe {
+    /// `None` for the bugs of drills and directed scenarios.
+    fn recorded(bug: Bug) -> Option<Self> {
+        include_str!("../../mutants.txt").lines().find_map(|line| {
+            let mut words = line.split_whitespace();
+            words.next().filter(|name| *name == bug.name())?;
+            let (checks, seconds) = (words.next()?.split(',').collect(), words.next()?.parse().ok()?);
+            Some(Self { checks, seconds, profile: words.fold("plain".into(), |all, word| all + " " + word) })
+        })
+    }
+
+    fn of(bug: Bug, args: &Args) -> Self {
+        let random = || Self { checks: Vec::new(), seconds: 30, profile: String::new() };
+        let mut recipe = Self::recorded(bug).unwrap_or_else(random);
+        if let Some(profile) = &args.profile {
+            (recipe.checks, recipe.profile) = (Vec::new(), profile.text.clone());
+        }
+        Self { seconds: args.seconds.unwrap_or(recipe.seconds), ..recipe }
+    }
+
+    fn task(&self, seed: u64, bug: Option<Bug>, scratch: &Path) -> Task {
+        Task {
+            seed,
+            seconds: self.seconds,
+            profile: self.profile.clone(),
+            bug,
+            scratch: scratch.to_owned(),
+            output: scratch.join(format!("out-{seed}")),
+            limit: LIMIT,
+            ..Task::default()
+        }
+    }
+}
+
 /// A bug's row of the table.
 #[derive(Default)]
 struct Row {
     seeds: u64,
-    /// Seeds in which the bug had its way at all.
+    /// Seeds that reached the bug's hook.
     met: u64,
     caught: u64,
     first: Option<u64>,
@@ -53,7 +100,8 @@ pub(super) fn run(args: Args) -> ExitCode {
         Bug::ALL.iter().for_each(|bug| println!("{}", bug.name()));
         return ExitCode::SUCCESS;
     }
-    let bugs = if args.bugs.is_empty() { Bug::ALL.to_vec() } else { args.bugs.clone() };
+    let recorded = Bug::ALL.iter().copied().filter(|bug| Recipe::recorded(*bug).is_some());
+    let bugs = if args.bugs.is_empty() { recorded.collect() } else { args.bugs.clone() };
     println!("| bug | seeds | met | caught | first seed | by |\n|---|---|---|---|---|---|");
     let mut escaped = Vec::new();
     for bug in bugs {
@@ -74,52 +122,35 @@ pub(super) fn run(args: Args) -> ExitCode {
     ExitCode::from(Verdict::Safety.exit_code())
 }
 
-fn tasks(args: &Args, seeds: Vec<u64>, bug: Option<Bug>, scratch: &Path) -> impl Iterator<Item = Task> {
-    seeds.into_iter().map(move |seed| Task {
-        seed,
-        seconds: args.seconds,
-        bug,
-        scratch: scratch.to_owned(),
-        output: scratch.join(format!("out-{seed}")),
-        limit: LIMIT,
-        ..Task::default()
-    })
-}
-
-fn jobs(args: &Args) -> usize {
-    args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into))
-}
-
-/// Whether a seed is clean without a bug. If it is not, a finding with one proves nothing.
-fn is_clean(args: &Args, seed: u64) -> std::io::Result<bool> {
-    let (scratch, mut is_clean) = (crate::scratch()?, false);
-    process::all(tasks(args, vec![seed], None, scratch.path()), 1, |concluded| {
-        is_clean = concluded.summary.verdict == Verdict::Clean;
-        true
-    })?;
-    Ok(is_clean)
-}
-
 fn hunt(args: &Args, bug: Bug) -> std::io::Result<Row> {
-    let scratch = crate::scratch()?;
+    let (scratch, recipe) = (crate::scratch()?, Recipe::of(bug, args));
+    let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, Into::into));
     let (mut row, mut failed) = (Row::default(), None);
-    process::all(
-        tasks(args, args.seeds.clone().collect(), Some(bug), scratch.path()),
-        jobs(args),
-        |concluded| {
-            let summary = concluded.summary;
-            row.seeds += 1;
-            row.met += u64::from(summary.planted_hits > 0 || summary.verdict == Verdict::Crash);
-            // A run that was not judged has caught nothing.
-            let has_found = !matches!(summary.verdict, Verdict::Clean | Verdict::Unjudged);
-            if has_found && is_clean(args, summary.seed).map_err(|e| failed = Some(e)) == Ok(true) {
-                row.caught += 1;
-                row.first = Some(row.first.map_or(summary.seed, |first| first.min(summary.seed)));
-                *row.by.entry(summary.check.unwrap_or_else(|| summary.verdict.to_string())).or_default() += 1;
+    let tasks = args.seeds.clone().map(|seed| recipe.task(seed, Some(bug), scratch.path()));
+    process::all(tasks, jobs, |concluded| {
+        let summary = concluded.summary;
+        row.seeds += 1;
+        row.met += u64::from(summary.planted_hits > 0 || summary.verdict == Verdict::Crash);
+        if matches!(summary.verdict, Verdict::Clean | Verdict::Unjudged) {
+            return row.caught == 0 || !args.first;
+        }
+        let mut check = summary.check.unwrap_or_else(|| "crash".into());
+        if recipe.checks.is_empty() || recipe.checks.contains(&check.as_str()) {
+            // A failure proves nothing unless the seed is clean without the bug.
+            match process::one(recipe.task(summary.seed, None, scratch.path())) {
+                Ok(control) if control.summary.verdict == Verdict::Clean => {
+                    row.caught += 1;
+                    row.first = Some(row.first.map_or(summary.seed, |first| first.min(summary.seed)));
+                }
+                Ok(_) => check = format!("seed {} is not clean without the bug", summary.seed),
+                Err(e) => failed = Some(e),
             }
-            failed.is_none() && (row.caught == 0 || !args.first)
-        },
-    )?;
+        } else {
+            check += " (unexpected)";
+        }
+        *row.by.entry(check).or_default() += 1;
+        failed.is_none() && (row.caught == 0 || !args.first)
+    })?;
     failed.map_or(Ok(row), Err)
 }
 

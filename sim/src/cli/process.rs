@@ -1,4 +1,4 @@
-//! A seed in a process of its own.
+//! Runs each seed in a child process, with a wall-clock timeout, and collects its summary.
 
 use std::fs::File;
 use std::io;
@@ -19,6 +19,7 @@ const LOOK: Duration = Duration::from_millis(5);
 pub(super) struct Task {
     pub(super) seed: u64,
     pub(super) seconds: u64,
+    pub(super) profile: String,
     pub(super) without: Vec<usize>,
     pub(super) bug: Option<Bug>,
     pub(super) calm: bool,
@@ -37,7 +38,15 @@ impl Task {
 
     /// The command that repeats it by hand.
     pub(super) fn command_line(&self) -> String {
-        let mut line = format!("quorate-sim run --seed {} --seconds {}", self.seed, self.seconds);
+        match self.profile.as_str() {
+            "" => format!("quorate-sim {}", self.arguments()),
+            profile => format!("quorate-sim {} --profile '{profile}'", self.arguments()),
+        }
+    }
+
+    /// All arguments but the profile, which contains spaces.
+    fn arguments(&self) -> String {
+        let mut line = format!("run --seed {} --seconds {}", self.seed, self.seconds);
         if !self.without.is_empty() {
             let numbers: Vec<String> = self.without.iter().map(ToString::to_string).collect();
             line += &format!(" --without {}", numbers.join(","));
@@ -53,7 +62,7 @@ impl Task {
 
     fn command(&self) -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(self.command_line().split(' ').skip(1)).arg("--dir").arg(self.dir());
+        command.args(self.arguments().split(' ')).args(["--profile", &self.profile, "--dir"]).arg(self.dir());
         command.stdin(Stdio::null());
         Ok(command)
     }

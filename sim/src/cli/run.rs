@@ -1,4 +1,4 @@
-//! `quorate-sim run`: one seed, in this process.
+//! `quorate-sim run`: simulates one seed in this process and prints its verdict.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use quorate_simpoint::Bug;
 
 use super::{each, fail, judged};
+use crate::plan::{Plan, Profile};
 use crate::run::{self, Finished, RunOptions};
 use crate::trace;
 
@@ -19,13 +20,16 @@ pub(super) struct Args {
     /// How long the cluster works before it is healed, in simulated seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    #[arg(long, default_value = "", hide_default_value = true)]
+    profile: Profile,
     /// Faults of the plan to leave out, by their numbers
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     without: Vec<usize>,
     /// Plants a deliberate bug; `quorate-sim mutants --list` names them
     #[arg(long, value_name = "BUG", value_parser = super::bug)]
     plant: Option<Bug>,
-    /// Keeps the sites in the product's code from being odd
+    /// Disable `buggify` hooks
     #[arg(long)]
     calm: bool,
     /// Prints everything that happens
@@ -64,14 +68,14 @@ pub(super) fn run(args: Args) -> ExitCode {
         dir: dir.clone(),
     };
     if args.plan {
-        println!("{}", run::describe(&options));
+        println!("{}", Plan::new(args.seed, args.seconds, &args.profile).without(&options.without));
         return ExitCode::SUCCESS;
     }
     if let Err(e) = std::fs::create_dir_all(&dir) {
         return fail(format!("{}: {e}", dir.display()));
     }
     let guard = trace::start(args.trace);
-    let ended = run::run(&options);
+    let ended = run::run_with(&options, &args.profile);
     drop(guard);
     let finished = match ended {
         Ok(finished) => finished,

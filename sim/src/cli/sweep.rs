@@ -1,4 +1,4 @@
-//! `quorate-sim sweep`: many seeds.
+//! `quorate-sim sweep`: runs a range of seeds in parallel and totals their verdicts.
 
 use std::io::IsTerminal;
 use std::ops::Range;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::process::{self, Concluded, Task};
 use super::{each, fail, judged, seeds};
 use crate::interpose::real_now;
+use crate::plan::Profile;
 use crate::summary::{Counts, Figures, Verdict};
 
 /// One seed in so many is run twice and must say the same.
@@ -30,7 +31,10 @@ pub(super) struct Args {
     /// How long each cluster works before it is healed, in simulated seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Keeps the sites in the product's code from being odd
+    /// Fixes faults, clients and limits, such as 'plain faults=crash actors=bulk'
+    #[arg(long, default_value = "", hide_default_value = true)]
+    profile: Profile,
+    /// Disable `buggify` hooks
     #[arg(long)]
     calm: bool,
     /// A run that takes longer than this in real time has crashed, in seconds
@@ -76,6 +80,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     let task = |(number, seed): (usize, u64)| Task {
         seed,
         seconds: args.seconds,
+        profile: args.profile.text.clone(),
         calm: args.calm,
         scratch: scratch.path().join(format!("job-{number}")),
         output: scratch.path().join(format!("out-{number}")),

@@ -13,6 +13,7 @@ mod forward;
 mod founder;
 mod harness;
 mod install;
+mod neighbours;
 mod orders;
 mod recover;
 mod relocate;
@@ -47,6 +48,8 @@ pub(crate) enum Drill {
     Failover,
     /// Clients reach one node only, which forwards to leaders that fail.
     Forward,
+    /// A publisher keeps its rate beside hostile clients.
+    Neighbours,
     /// A revoked token ends its streams within the promised time.
     Revoke,
     /// Compaction of each node.
@@ -88,6 +91,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Founder => founder::run(stage),
         Drill::Failover => failover::run(stage),
         Drill::Forward => forward::run(stage),
+        Drill::Neighbours => neighbours::run(stage),
         Drill::Revoke => revoke::run(stage),
         Drill::Compact => compact::run(stage),
         Drill::Drain => drain::run(stage),

@@ -35,7 +35,10 @@ fn part(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     all
 }
 
-fn shape(rng: &mut Rng, nodes: usize) -> Shape {
+fn shape(rng: &mut Rng, nodes: usize, target: Option<Whom>) -> Shape {
+    if let Some(whom) = target {
+        return Shape::One { whom, clients: false };
+    }
     match rng.below(9) {
         0 => Shape::Halves(part(rng, nodes)),
         1 => Shape::One { whom: Whom::Leader, clients: rng.percent(50) },
@@ -76,7 +79,14 @@ fn at_rest(rng: &mut Rng, node: usize) -> Fault {
 }
 
 /// A fault of that kind in a cluster of so many nodes, of which these may be damaged.
-pub(super) fn fault(kind: Kind, rng: &mut Rng, nodes: usize, damageable: &[usize]) -> Fault {
+pub(super) fn fault(
+    kind: Kind,
+    rng: &mut Rng,
+    nodes: usize,
+    damageable: &[usize],
+    target: Option<Whom>,
+) -> Fault {
+    let whom = |rng: &mut Rng, nodes| target.unwrap_or_else(|| whom(rng, nodes));
     match kind {
         Kind::Loss => Fault::Loss { per_million: rng.magnitude(50, 20_000) as u32 },
         Kind::Slow => {
@@ -84,8 +94,8 @@ pub(super) fn fault(kind: Kind, rng: &mut Rng, nodes: usize, damageable: &[usize
             Fault::Slow { whom: whom(rng, nodes), latency: (least, least + ms(rng, 1, 1000)) }
         }
         Kind::Spread => Fault::Spread { greatest: ms(rng, 5, 500) },
-        Kind::Partition => Fault::Partition(shape(rng, nodes)),
-        Kind::Flap => Fault::Flap { shape: shape(rng, nodes), every: ms(rng, 20, 2000) },
+        Kind::Partition => Fault::Partition(shape(rng, nodes, target)),
+        Kind::Flap => Fault::Flap { shape: shape(rng, nodes, target), every: ms(rng, 20, 2000) },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
         Kind::Crash => {
             let ops = if rng.percent(30) { 0 } else { rng.magnitude(1, 200) };

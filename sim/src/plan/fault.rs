@@ -1,4 +1,4 @@
-//! The faults there are, each with everything that was decided about it.
+//! The kinds of fault that a plan can schedule, with their parameters.
 
 use std::fmt;
 use std::time::Duration;

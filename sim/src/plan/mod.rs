@@ -1,19 +1,23 @@
-//! What a run is made of and what goes wrong in it: all of it follows from the seed, and every part from a
-//! stream of its own, so that one more choice in one place changes none elsewhere.
+//! Draws a run's cluster settings and fault schedule from its seed. Each part has a random stream of its own,
+//! so a new draw in one part changes no other.
 
 mod draw;
 mod fault;
+mod profile;
 #[cfg(test)]
 mod tests;
 
 pub use fault::Kind;
 
 pub(crate) use fault::{ClockFault, Damage, Fault, Scheduled, Shape, Victim, Whom};
+pub(crate) use profile::{Actor, Profile};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
+
+use quorate_machine::Versions;
 
 use crate::seed::Rng;
 use crate::world::{DiskSpeed, Latency, WorldOptions};
@@ -30,8 +34,6 @@ const EVERY_MS_MAX: u64 = 16_000;
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
-/// Every third seed from here on upgrades from format version 1. Lower seeds keep their recorded plans.
-const UPGRADING_SEEDS_FROM: u64 = 1 << 40;
 const MIB: u64 = 1 << 20;
 
 /// Everything that a run's environment does.
@@ -64,6 +66,24 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The plan of a seed, with the choices that a profile fixes.
+    pub(crate) fn new(seed: u64, seconds: u64, profile: &Profile) -> Plan {
+        let mut plan = Plan::from_seed(seed, seconds);
+        if profile.plain {
+            plan = Plan::of_kinds(seed, profile.nodes.map_or(3, usize::from), &profile.faults, plan.duration);
+            plan.draw_faults(EVERY_MS_OFTEN, profile);
+        }
+        if let Some(kib) = profile.log_kib {
+            (plan.raft.log_bytes_max, plan.raft.retention_interval) = (kib << 10, Duration::from_millis(100));
+        }
+        let up_to = |ms| (Duration::ZERO, Duration::from_millis(ms));
+        plan.latency = profile.network_ms.map_or(plan.latency, up_to);
+        plan.disk.latency = profile.disk_ms.map_or(plan.disk.latency, up_to);
+        plan.unanswered_bytes_max = profile.admit_kib.map_or(plan.unanswered_bytes_max, |kib| kib << 10);
+        plan.rejoin = plan.nodes > 1 && profile.rejoin.unwrap_or(plan.rejoin);
+        plan
+    }
+
     /// The plan of a seed.
     pub(crate) fn from_seed(seed: u64, seconds: u64) -> Plan {
         let duration = Duration::from_secs(seconds);
@@ -89,9 +109,9 @@ impl Plan {
             damageable,
             faults: Vec::new(),
         };
-        match seed >= UPGRADING_SEEDS_FROM && seed.is_multiple_of(3) {
+        match seed.is_multiple_of(3) {
             true => plan.draw_faults_around_an_upgrade(),
-            false => plan.draw_faults(EVERY_MS_MAX),
+            false => plan.draw_faults(EVERY_MS_MAX, &Profile::default()),
         }
         plan
     }
@@ -99,7 +119,7 @@ impl Plan {
     /// A drawn upgrade often ends before its last node. This one has most of the run to finish.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds.retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
-        self.draw_faults(EVERY_MS_MAX);
+        self.draw_faults(EVERY_MS_MAX, &Profile::default());
         self.kinds.insert(Kind::Upgrade);
         let (at, until) = (self.duration / 8, self.duration * 31 / 32);
         let fault = Fault::Upgrade { apart: Duration::from_millis(300) };
@@ -128,29 +148,30 @@ impl Plan {
             damageable: damageable(&mut Rng::new(seed, "plan/damageable"), nodes),
             faults: Vec::new(),
         };
-        plan.draw_faults(EVERY_MS_OFTEN);
+        plan.draw_faults(EVERY_MS_OFTEN, &Profile::default());
         plan
     }
 
-    fn draw_faults(&mut self, every_ms_max: u64) {
+    fn draw_faults(&mut self, every_ms_max: u64, profile: &Profile) {
         let quiet = quiet(&mut Rng::new(self.seed, "plan/quiet"), self.duration);
         let mut drawn: Vec<(Duration, Duration, Fault)> = Vec::new();
         for kind in self.kinds.iter().copied() {
             let mut rng = Rng::new(self.seed, &format!("plan/faults/{}", kind.name()));
-            let every = rng.magnitude(1000, every_ms_max);
+            let every = profile.every_ms.unwrap_or_else(|| rng.magnitude(1000, every_ms_max));
             let longest = rng.magnitude(200, if kind == Kind::Hang { LONGEST_HANG_MS } else { 16_000 });
             // Before that nobody else can lead.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
+            let (shortest, longest) = profile.lasts_ms.map_or((shortest, longest), |ms| (ms / 2, ms));
             let most = if kind.damages() { rng.between(1, 3) } else { u64::MAX };
             let mut at = LEAD_IN;
             for _ in 0..most {
                 at += Duration::from_millis(rng.between(every / 5, every * 9 / 5));
                 let until = at + Duration::from_millis(rng.magnitude(shortest, longest.max(2 * shortest)));
-                let fault = draw::fault(kind, &mut rng, self.nodes, &self.damageable);
+                let fault = draw::fault(kind, &mut rng, self.nodes, &self.damageable, profile.target);
                 if until >= self.duration {
                     break;
                 }
-                if quiet.iter().all(|(from, to)| until <= *from || *to <= at) {
+                if profile.plain || quiet.iter().all(|(from, to)| until <= *from || *to <= at) {
                     drawn.push((at, until, fault));
                 }
             }
@@ -185,11 +206,20 @@ impl Plan {
             rejoin: self.rejoin,
             pods: self.pods,
             nodes_move: self.kinds.contains(&Kind::Move),
-            program: if self.kinds.contains(&Kind::Upgrade) {
-                crate::world::FIRST
-            } else {
-                quorate_machine::Versions::OWN
+            program: Versions {
+                reads_to: self.first_version(),
+                writes: self.first_version(),
+                ..Versions::OWN
             },
+        }
+    }
+
+    /// The format version that the cluster starts with. An upgrade may start from any.
+    fn first_version(&self) -> u32 {
+        let Versions { reads_from, writes, .. } = Versions::OWN;
+        match self.kinds.contains(&Kind::Upgrade) {
+            true => Rng::new(self.seed, "plan/version").between(reads_from.into(), writes.into()) as u32,
+            false => writes,
         }
     }
 }
@@ -220,6 +250,7 @@ impl fmt::Display for Plan {
             ms(disk.0),
             ms(disk.1)
         )?;
+        writeln!(f, "  starts with format version {}", self.first_version())?;
         writeln!(f, "  the disks of {:?} are thin", self.thin_disks)?;
         writeln!(f, "  clocks are off by {:?} ms", self.clocks_off_ms)?;
         let mut by_kind = BTreeMap::<Kind, usize>::new();

@@ -70,3 +70,26 @@ fn every_kind_and_every_size_comes_up_and_some_seeds_are_healthy() {
     assert_eq!(sizes, BTreeSet::from([1, 3, 5, 7]));
     assert!(healthy > 50, "{healthy}");
 }
+
+#[test]
+fn upgrades_start_from_every_format_version() {
+    let plans =
+        (0..200).map(|seed| Plan::from_seed(seed, 30)).filter(|plan| plan.kinds.contains(&Kind::Upgrade));
+    let versions: BTreeSet<u32> = plans.map(|plan| plan.first_version()).collect();
+    assert_eq!(versions, (1..=quorate_machine::FORMAT_VERSION).collect());
+}
+
+#[test]
+fn a_profile_fixes_faults_and_limits_for_every_seed() {
+    let profile =
+        "plain nodes=5 faults=pause target=leader lasts-ms=400 log-kib=32".parse().expect("a profile");
+    for seed in 0..100 {
+        let plan = Plan::new(seed, 10, &profile);
+        assert_eq!((plan.nodes, plan.raft.log_bytes_max), (5, 32 << 10));
+        assert!(!plan.faults.is_empty());
+        for scheduled in plan.faults {
+            assert_eq!(scheduled.fault, Fault::Pause(super::Whom::Leader));
+            assert!((200..=400).contains(&(scheduled.until - scheduled.at).as_millis()));
+        }
+    }
+}

@@ -11,6 +11,7 @@ mod operations;
 mod outbox;
 mod peekable_random;
 mod plan;
+mod profile;
 mod settle;
 mod stats;
 pub mod trial;

@@ -1,4 +1,4 @@
-//! What the clients of a run do, all of it from the seed.
+//! Draws a run's queues, client processes and client behaviour from its seed.
 
 use std::time::Duration;
 
@@ -244,15 +244,6 @@ impl WorkloadPlan {
         }
         WorkloadPlan { seed, queues, hosts, actors, max_deaths }
     }
-
-    /// Adds actors that use exchanges to even seeds from 2^40 on. Lower seeds keep their recorded plans.
-    pub(crate) fn with_routing(mut self, seed: u64) -> Self {
-        for nth in (0..3).filter(|_| seed >= 1 << 40 && seed.is_multiple_of(2)) {
-            let (host, role) = (nth % self.hosts.len(), Role::Routing((20, 150)));
-            self.actors.push(ActorPlan { host, timeout: Duration::from_secs(3), quiet: None, role });
-        }
-        self
-    }
 }
 
 /// A run without reads cannot be judged.
@@ -329,7 +320,7 @@ fn spread(rng: &mut Rng, low: u64, high: u64) -> (u64, u64) {
 }
 
 /// Usually at least one of each order.
-fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
+pub(super) fn some_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
     let both = rng.percent(90);
     let queue = |n: u64| {
         let any = rng.percent(50);
@@ -373,7 +364,7 @@ fn some_producers(rng: &mut Rng, count: u64, queues: usize) -> Vec<Role> {
 }
 
 impl ProducerPlan {
-    fn sample(rng: &mut Rng, n: u64, queue: usize, in_ten_seconds: u64) -> Self {
+    pub(super) fn sample(rng: &mut Rng, n: u64, queue: usize, in_ten_seconds: u64) -> Self {
         let burst = match rng.below(10) {
             0..=3 => (1, 1),
             4..=7 => (1, rng.between(2, 8)),
@@ -402,7 +393,7 @@ impl ProducerPlan {
 }
 
 impl ConsumerPlan {
-    fn sample(rng: &mut Rng, queue: usize) -> Self {
+    pub(super) fn sample(rng: &mut Rng, queue: usize) -> Self {
         let slow = rng.percent(20);
         ConsumerPlan {
             queue,

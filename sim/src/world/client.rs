@@ -155,6 +155,13 @@ impl ClientHost {
         }
     }
 
+    /// A bare connection to a node's client port.
+    pub(crate) async fn dial(&self, node: usize) -> std::io::Result<quorate_client::BoxedIo> {
+        let links =
+            Links { gate: Gate::default(), reach: Arc::clone(&self.reach), host: self.nodes + self.id };
+        quorate_client::Connector::connect(&links, &node_name(node), PORTS[0].0).await
+    }
+
     fn connect_to(
         &self,
         known: Vec<usize>,

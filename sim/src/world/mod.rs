@@ -14,7 +14,7 @@ mod runner;
 pub(crate) use client::{ClientHost, GUEST, ROOT, token_of};
 pub(crate) use clock::HostClock;
 pub(crate) use net::{Latency, Net};
-pub(crate) use node::{FIRST, LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
+pub(crate) use node::{LOG_QUEUE_BYTES, NEXT, NodeHost, Order};
 pub(crate) use phase::{Cause, Ended, Phase};
 pub(crate) use process_flags::Gate;
 pub(crate) use random::Seeded;

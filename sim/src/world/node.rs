@@ -46,9 +46,6 @@ pub(crate) enum Order {
     Raise,
 }
 
-/// The program that an upgrade begins with: it reads and writes only the first version.
-pub(crate) const FIRST: Versions = Versions { reads_from: 1, reads_to: 1, writes: 1 };
-
 /// The program that follows this one: it reads and writes one more version.
 pub(crate) const NEXT: Versions = Versions {
     reads_from: Versions::OWN.reads_from,
@@ -393,7 +390,7 @@ impl NodeHost {
         let rng = || self.rng.borrow_mut().fork();
         let on_fatal_gate = gate.clone();
         let parts = Components {
- commit: "simulated",
+            commit: "simulated",
             clock: Arc::new(Shown(Arc::clone(&self.clock))),
             random: Arc::new(Seeded::new(rng())),
             transport: Arc::new(Links { gate: gate.clone(), reach: Arc::clone(&self.reach), host: self.id }),

@@ -30,9 +30,15 @@ pub fn run_scenario(scenario: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs `quorate-sim` with these space-separated arguments.
+/// Runs `quorate-sim` with these space-separated arguments. `--profile` takes the rest of the line.
 pub fn sim(args: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-sim")).args(args.split(' ')).output().expect("quorate-sim runs")
+    let (args, profile) =
+        args.split_once(" --profile ").map_or((args, None), |(args, rest)| (args, Some(rest)));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+    command
+        .args(args.split(' '))
+        .args(profile.map(|words| format!("--profile={}", words.trim_matches('\''))));
+    command.output().expect("quorate-sim runs")
 }
 
 /// The same for a run that must succeed; returns its output.
@@ -61,5 +67,7 @@ pub fn slow_test<T>(name: impl AsRef<str>, run: impl FnOnce() -> T + Send + 'sta
 
 /// The words of each line of a list in `sim/`, without its comments.
 pub fn listed(list: &'static str) -> impl Iterator<Item = Vec<&'static str>> {
-    list.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(' ').collect())
+    list.lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(|line| line.split_whitespace().collect())
 }

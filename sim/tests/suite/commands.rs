@@ -1,4 +1,4 @@
-//! The `quorate-sim` command: determinism, regression seeds, its arguments and its documented uses.
+//! The `quorate-sim` command: determinism, regression profiles, its arguments and its documented uses.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,13 +18,17 @@ pub fn tests() -> Vec<Trial> {
         test("commands::a_failing_seed_is_made_smaller", a_failing_seed_is_made_smaller),
         slow_test("commands::the_documented_commands_work", the_documented_commands_work),
     ];
-    let seeds: Vec<_> = listed(include_str!("../../regressions.txt")).collect();
-    assert!(seeds.len() >= 5, "{seeds:?}");
-    for (nth, line) in seeds.into_iter().enumerate() {
-        let args = format!("run --seed {} --seconds {}", line[0], line[1]);
-        let (name, run) = (format!("regressions::seed_{}", line[0]), move || sim_ok(&args));
-        // CI has time for a third of them.
-        tests.push(if nth % 3 == 0 { test(name, run) } else { slow_test(name, run) });
+    for line in listed(include_str!("../../regressions.txt")) {
+        let (name, args) =
+            (line[0], format!("--seconds {} --profile plain {}", line[1], line[2..].join(" ")));
+        let (one, more) = (format!("run --seed 0 {args}"), format!("sweep --seeds 1..6 --jobs 1 {args}"));
+        tests.push(test(format!("regressions::{name}"), move || sim_ok(&one)));
+        tests.push(slow_test(format!("regressions::{name}_with_more_seeds"), move || sim_ok(&more)));
+    }
+    // Six seeds in a row have every combination of exchanges and an upgrade.
+    for seed in 0..6 {
+        let args = format!("run --seed {seed} --seconds 20");
+        tests.push(test(format!("sweep::seed_{seed}"), move || sim_ok(&args)));
     }
     tests
 }
@@ -36,6 +40,8 @@ fn a_wrong_command_line_is_refused() {
         "run --seed 1 --plant no-such-bug",
         "sweep --seeds 5..5",
         "meta",
+        "run --seed 1 --profile plain faults=no-such-fault",
+        "run --seed 1 --profile faults=crash",
         "mutants --bugs no-such-bug",
     ] {
         let output = sim(args);
@@ -46,13 +52,18 @@ fn a_wrong_command_line_is_refused() {
 fn a_plan_can_be_read_and_left_out_in_part() {
     let faults =
         |plan: &str| plan.lines().filter(|line| line.contains(" to ") && line.contains(": ")).count();
-    let whole = sim_ok("run --seed 3 --plan");
-    assert_eq!(whole, sim_ok("run --seed 3 --plan"));
-    assert_eq!(faults(&sim_ok("run --seed 3 --plan --without 0,1")) + 2, faults(&whole), "{whole}");
+    let whole = sim_ok("run --seed 3 --plan --profile plain faults=crash");
+    assert_eq!(whole, sim_ok("run --seed 3 --plan --profile plain faults=crash"));
+    assert_eq!(
+        faults(&sim_ok("run --seed 3 --plan --without 0,1 --profile plain faults=crash")) + 2,
+        faults(&whole),
+        "{whole}"
+    );
 }
 
 fn a_failing_seed_is_made_smaller() {
-    let output = sim("minimise --seed 0 --seconds 20 --plant token-reused");
+    let output =
+        sim("minimise --seed 0 --seconds 5 --plant nondeterministic-apply --profile plain faults=clock");
     assert!(matches!(output.status.code(), Some(10..=12)), "{}", text(&output));
     assert!(text(&output).contains("faults are needed"), "{}", text(&output));
 }

@@ -4,7 +4,8 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 16] = [
+pub const DRILLS: [(&str, &[&str]); 17] = [
+    ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),

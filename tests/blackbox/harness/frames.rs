@@ -4,57 +4,14 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// A connection begins with it, and with the client's settings.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+#[path = "../../../sim/src/drills/neighbours/frames.rs"]
+mod encode;
 
-/// Kinds of frames, as RFC 9113 numbers them.
-pub const DATA: u8 = 0;
-pub const HEADERS: u8 = 1;
-pub const SETTINGS: u8 = 4;
+pub use encode::*;
+
+/// A frame type, and its flag.
 pub const PING: u8 = 6;
-pub const CONTINUATION: u8 = 9;
-/// Flags of them.
 pub const ACK: u8 = 1;
-pub const END_HEADERS: u8 = 4;
-
-/// One frame.
-pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();
-    frame.extend([kind, flags]);
-    frame.extend(stream.to_be_bytes());
-    frame.extend(payload);
-    frame
-}
-
-/// What a call of gRPC begins with, without an index or Huffman (RFC 7541).
-pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
-    let mut block = vec![0x83, 0x86]; // POST, http
-    let all = [
-        (":path", path),
-        (":authority", "quorate"),
-        ("content-type", "application/grpc"),
-        ("te", "trailers"),
-    ];
-    for (name, value) in all.iter().chain(more) {
-        block.push(0);
-        for text in [name, value] {
-            length(text.len(), &mut block);
-            block.extend(text.as_bytes());
-        }
-    }
-    block
-}
-
-/// A length before its text: seven bits, then the rest in sevens.
-fn length(length: usize, block: &mut Vec<u8>) {
-    let Some(mut rest) = length.checked_sub(127) else { return block.push(length as u8) };
-    block.push(127);
-    while rest >= 0x80 {
-        block.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    block.push(rest as u8);
-}
 
 /// A connection on which the preface was sent. Writing and reading wait a second at most.
 pub fn connect(address: &str) -> io::Result<TcpStream> {

@@ -12,13 +12,18 @@ impl Naive {
     /// Applies an entry of the log, which the caller could read. Returns an answer for each of its commands;
     /// the effects are in [`Naive::effects`].
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
-        self.effects.clear();
-        self.now_ms = self.now_ms.max(entry.time_ms);
-        self.is_first_version = entry.format_version == 1;
-        self.is_before_exchanges = entry.format_version < 5;
+        self.begin(entry.format_version, entry.time_ms);
         let answers = entry.commands.iter().filter_map(|command| self.carry_out_for(command)).collect();
         self.end();
         answers
+    }
+
+    /// Begins an entry of a format version.
+    pub fn begin(&mut self, version: u32, time_ms: u64) {
+        self.effects.clear();
+        self.now_ms = self.now_ms.max(time_ms);
+        self.is_first_version = version == 1;
+        self.is_before_exchanges = version < 5;
     }
 
     /// Ends an entry, after its last command.

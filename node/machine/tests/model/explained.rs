@@ -60,7 +60,7 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
             verbs.push(op);
         }
         naive.end();
-        apply_within(&mut store, &encoded(clock_ms, &verbs), ENTRY_ROWS)
+        apply_within(&mut store, &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &verbs), ENTRY_ROWS)
             .map_err(|error| error.to_string())?;
     }
     Ok(store)
@@ -86,7 +86,7 @@ impl Cured {
     }
 
     fn entry(&mut self, op: Op) -> Result<Applied, String> {
-        let applied = apply_within(&mut self.store, &encoded(self.clock_ms, &[op]), ENTRY_ROWS)
+        let applied = apply_within(&mut self.store, &encoded(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]), ENTRY_ROWS)
             .map_err(|error| format!("the machine failed: {error}"))?;
         self.next_deadline_ms = applied.next_deadline_ms;
         Ok(applied)

@@ -28,7 +28,8 @@ use ops::Input;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
-use quorate_machine::command::{Batch, Measured, Op};
+use quorate_machine::command::{Batch, Measured, Op, Tick};
+use quorate_machine::versions::EXCHANGES;
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::reply::Outcome;
 use quorate_machine::work::{Kind, Step};
@@ -117,9 +118,14 @@ fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
     })
 }
 
-fn encoded(clock_ms: u64, verbs: &[Op]) -> Bytes {
+/// The format version of the first entries, and how many of them there are before the upgrade.
+fn upgrade() -> impl Strategy<Value = (u32, usize)> {
+    prop_oneof![Just((FORMAT_VERSION, 0)), (1..FORMAT_VERSION, 1usize..40)]
+}
+
+fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
     let commands = verbs.iter().cloned().map(|op| Measured::of(op).expect("it is short"));
-    Batch::pack(FORMAT_VERSION, clock_ms, commands.collect())
+    Batch::pack(version, clock_ms, commands.collect())
 }
 
 /// Whether a step is of what comes after the commands of an entry, or the first of that.
@@ -136,6 +142,8 @@ struct Machine {
     replica: MemoryStore,
     /// What an entry may do before it leaves the rest.
     rows_max: u64,
+    /// An older format version, and the number of entries that still have it.
+    upgrade: (u32, usize),
 }
 
 impl Machine {
@@ -157,9 +165,13 @@ impl Machine {
         }
     }
 
-    fn with(rows_max: u64) -> Self {
-        Self { store: MemoryStore::new(), replica: MemoryStore::new(), rows_max }
+    fn with(rows_max: u64, upgrade: (u32, usize)) -> Self {
+        Self { store: MemoryStore::new(), replica: MemoryStore::new(), rows_max, upgrade }
     }
+
+    fn version(&self) -> u32 {
+ if self.upgrade.1 > 0 { self.upgrade.0 } else { FORMAT_VERSION }
+}
 
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
     /// room. A tick is told of in any case, and so is a publish, which may share a chunk.
@@ -172,7 +184,7 @@ impl Machine {
     fn steps(&self, clock_ms: u64, verbs: &[Op]) -> Result<(Vec<Step>, MemoryStore), String> {
         let applied = |verbs: &[Op]| -> Result<(Vec<Step>, MemoryStore), String> {
             let mut store = self.store.clone();
-            let applied = apply_within(&mut store, &encoded(clock_ms, verbs), self.rows_max);
+            let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
             let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
             Ok((steps.into_iter().take_while(|step| !is_of_end(step)).collect(), store))
         };
@@ -184,7 +196,7 @@ impl Machine {
     /// What an entry forwards, and what it hands out and does not get through with, after its commands.
     fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Vec<Step>, String> {
         let mut store = self.store.clone();
-        let applied = apply_within(&mut store, &encoded(clock_ms, verbs), self.rows_max);
+        let applied = apply_within(&mut store, &encoded(self.version(), clock_ms, verbs), self.rows_max);
         let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
         Ok(steps.into_iter().skip_while(|step| !is_of_end(step)).collect())
     }
@@ -210,6 +222,7 @@ impl Machine {
         if read::digest(&self.store).ok() != digest::recount(&self.store).ok() {
             return Err("the digest is not that of the rows".into());
         }
+        self.upgrade.1 = self.upgrade.1.saturating_sub(1);
         if rebuild {
             self.replica = rebuilt(&self.replica);
         }
@@ -236,12 +249,14 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
-        naive.now_ms = naive.now_ms.max(clock_ms);
-        naive.effects.clear();
+        let version = machine.as_ref().map_or(FORMAT_VERSION, Machine::version);
+        naive.begin(version, clock_ms);
         let (mut verbs, mut expected): (Vec<Op>, Vec<Outcome>) = (Vec::new(), Vec::new());
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
-            let op = op.resolve(&naive);
+            // A leader proposes nothing that the active version lacks.
+            let is_known = |op: &Op| version >= EXCHANGES || op.check_before_exchanges().is_ok();
+            let op = Some(op.resolve(&naive)).filter(is_known).unwrap_or(Op::Tick(Tick {}));
             verbs.push(op.clone());
             tally::add(tally, op.name(), 1);
             let mut after = None;
@@ -276,7 +291,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
         let mut same = rules::check(&naive).and_then(|()| names.check(&naive));
         if let Some(machine) = &mut machine {
             same = same.and_then(|()| machine.prechecks(&verbs[0], &expected[0], tally));
-            let bytes = encoded(clock_ms, &verbs);
+            let bytes = encoded(version, clock_ms, &verbs);
             same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
         }
         if let Err(problem) = same {
@@ -289,20 +304,20 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
 proptest! {
     #![proptest_config(Config { cases: cases(), max_shrink_iters: 20_000, failure_persistence: None, ..Config::default() })]
     #[test]
-    fn the_machine_is_the_model(entries in entries()) {
-        run(entries, Some(Machine::with(ENTRY_ROWS)), &mut Tally::new())?;
+    fn the_machine_is_the_model(entries in entries(), upgrade in upgrade()) {
+        run(entries, Some(Machine::with(ENTRY_ROWS, upgrade)), &mut Tally::new())?;
     }
 
     #[test]
     fn exchanges_and_queue_options_match_the_model(entries in routed_entries(), rows_max in prop::option::of(1u64..400)) {
-        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS))), &mut Tally::new())?;
+        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
     }
 
     /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of
     /// the model that does as much.
     #[test]
-    fn a_machine_that_does_little_at_once_is_the_model(entries in entries(), rows_max in 1u64..400) {
-        run(entries, Some(Machine::with(rows_max)), &mut Tally::new())?;
+    fn a_machine_that_does_little_at_once_is_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
+        run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
     }
 }
 

@@ -16,6 +16,7 @@ use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
+use quorate_simpoint::{Bug, planted};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::PollSemaphore;
@@ -87,7 +88,7 @@ impl HalfRead {
     /// The budget that a message of this length is held against.
     fn of(&self, bytes: usize) -> Option<&Arc<Semaphore>> {
         match bytes {
-            0..=SHORT_BYTES_MAX => Some(&self.0.short),
+            0..=SHORT_BYTES_MAX if !planted(Bug::RequestBudgetShared) => Some(&self.0.short),
             bytes if bytes <= self.0.message_bytes_max => Some(&self.0.long),
             _ => None,
         }

@@ -29,6 +29,7 @@ mod parked;
 mod phantom;
 mod positions;
 mod queue_stats;
+mod routed;
 mod settled;
 mod tokens;
 mod transactions;
@@ -39,6 +40,8 @@ use super::report::Report;
 /// All of them, over a whole run.
 pub(super) fn check(past: &Past<'_>, report: &mut Report) {
     let queues = past.queues();
+    let routed = routed::queues(past);
+    routed::check(past, report);
     for queue in &queues {
         phantom::check(queue, report);
         dedup::check(queue, report);
@@ -51,7 +54,9 @@ pub(super) fn check(past: &Past<'_>, report: &mut Report) {
             loss::check(queue, report);
             fifo::check(queue, report);
             order::check(queue, report);
-            queue_stats::check(queue, report);
+            if !routed.contains(queue.name) {
+                queue_stats::check(queue, report);
+            }
         }
     }
     transactions::check(past, &queues, report);

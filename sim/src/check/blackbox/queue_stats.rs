@@ -1,7 +1,11 @@
 //! Checks queue statistics against the client history (check B11). They must include every operation that
 //! completed before the request, and none that began after the response.
 
-use crate::check::history_index::{Fate, QueuePast};
+use std::ops::RangeInclusive;
+
+use quorate_client::QueueStat;
+
+use crate::check::history_index::{Fate, Op, QueuePast, queue_of};
 use crate::check::report::Report;
 use crate::history::How;
 
@@ -32,30 +36,40 @@ pub(super) fn check(queue: &QueuePast<'_>, report: &mut Report) {
     let done_maybe = sorted(first_asked.into_values());
 
     for (op, stat) in &queue.stats {
-        let Some((returned, at, _)) = op.returned else { continue };
+        let Some((returned, ..)) = op.returned else { continue };
         let stored = below(&stored_surely, op.invoked)..=below(&stored_maybe, returned);
         let done = below(&done_surely, op.invoked)..=below(&done_maybe, returned);
         let length = stored.start().saturating_sub(*done.end())..=stored.end().saturating_sub(*done.start());
-        let of_states = stat.ready + stat.leased + stat.delayed + stat.retrying + stat.parked;
-        let wrong = if !stored.contains(&stat.last_position) {
-            format!("last position {}, not within {stored:?}", stat.last_position)
-        } else if !length.contains(&(stat.length + stat.unseen)) {
-            format!("length {} and {} unseen, not within {length:?}", stat.length, stat.unseen)
-        } else if stat.length != of_states {
-            format!("length {}, and the states add up to {of_states}", stat.length)
-        } else if stat.delayed > 0 {
-            // Parked may be what several consumers in a row died with.
-            format!("{} delayed, and nothing delays", stat.delayed)
-        } else if (stat.length == 0) != (stat.first_position == 0) || stat.first_position > stat.last_position
-        {
-            format!("length {} and first position {}", stat.length, stat.first_position)
-        } else if stat.first_position != 0 && stat.last_position - stat.first_position + 1 < stat.length {
-            format!("length {} from {} to {}", stat.length, stat.first_position, stat.last_position)
-        } else {
-            continue;
-        };
-        report.safety("P7", CHECK, at, format!("#{} says of {}: {wrong}", op.id.0, queue.name));
+        judge(op, stat, (stored, length), report);
     }
+}
+
+/// Compares one answer with the possible last positions and lengths.
+pub(super) fn judge(
+    op: &Op<'_>,
+    stat: &QueueStat,
+    (stored, length): (RangeInclusive<u64>, RangeInclusive<u64>),
+    report: &mut Report,
+) {
+    let (Some(name), Some((_, at, _))) = (queue_of(op.call), op.returned) else { return };
+    let of_states = stat.ready + stat.leased + stat.delayed + stat.retrying + stat.parked;
+    let wrong = if !stored.contains(&stat.last_position) {
+        format!("last position {}, not within {stored:?}", stat.last_position)
+    } else if !length.contains(&(stat.length + stat.unseen)) {
+        format!("length {} and {} unseen, not within {length:?}", stat.length, stat.unseen)
+    } else if stat.length != of_states {
+        format!("length {}, and the states add up to {of_states}", stat.length)
+    } else if stat.delayed > 0 {
+        // Parked may be what several consumers in a row died with.
+        format!("{} delayed, and nothing delays", stat.delayed)
+    } else if (stat.length == 0) != (stat.first_position == 0) || stat.first_position > stat.last_position {
+        format!("length {} and first position {}", stat.length, stat.first_position)
+    } else if stat.first_position != 0 && stat.last_position - stat.first_position + 1 < stat.length {
+        format!("length {} from {} to {}", stat.length, stat.first_position, stat.last_position)
+    } else {
+        return;
+    };
+    report.safety("P7", CHECK, at, format!("#{} says of {name}: {wrong}", op.id.0));
 }
 
 #[cfg(test)]

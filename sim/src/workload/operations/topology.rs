@@ -2,47 +2,56 @@
 
 use std::time::Duration;
 
-use quorate_client::{
-    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, OnFull, QueueOptions, QueueSettings,
-};
+use quorate_client::{Binding, DeadLetter, Exchange, ExchangeKind, OnFull, QueueOptions, QueueSettings};
 
+use crate::history::{Answer, Call};
 use crate::seed::Rng;
+use crate::workload::context::Cx;
 
 pub(crate) const QUEUES: [&str; 3] = ["model-routed", "model-routed: é", "model-routed/2"];
 pub(crate) const EXCHANGES: [&str; 4] = ["amq.topic", "amq.fanout", "one", "two"];
 pub(crate) const KEYS: [&str; 3] = ["a", "a.b", "c.b"];
 
-pub(crate) async fn call(client: &Client, queue: &str, rng: &mut Rng) -> Result<(), Error> {
-    let (topology, name, other) = (client.topology(), *rng.pick(&EXCHANGES), *rng.pick(&EXCHANGES));
+pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
+    let (topology, name, other) = (cx.client.topology(), *rng.pick(&EXCHANGES), *rng.pick(&EXCHANGES));
     let mut binding = Binding::new(name, queue, *rng.pick(&["#", "a", "*.b"]));
     if rng.percent(20) {
         (binding.target, binding.to_exchange) = (other.into(), true);
     }
-    match rng.below(28) {
-        0..=6 => {
-            let (mut settings, mut options) = (QueueSettings::default(), QueueOptions::default());
-            settings.ttl = rng.percent(40).then_some(Duration::from_secs(1));
-            (settings.max_length, settings.on_full) =
-                (Some(20), Some(*rng.pick(&[OnFull::DropOldest, OnFull::Reject])));
-            (options.auto_delete, options.expires) =
-                (rng.percent(20), rng.percent(40).then_some(Duration::from_secs(3)));
-            options.key_header = rng.percent(30).then(String::new);
-            options.dead_letter = Some(DeadLetter { exchange: other.into(), routing_key: None });
-            topology.declare_queue(queue, settings, options).await
+    let action = rng.below(28);
+    let call = match action {
+        0..=6 => Call::DeclareQueue { queue: queue.into() },
+        _ => Call::Manage { queue: queue.into(), verb: "topology" },
+    };
+    let work = async {
+        match action {
+            0..=6 => {
+                let (mut settings, mut options) = (QueueSettings::default(), QueueOptions::default());
+                settings.ttl = rng.percent(40).then_some(Duration::from_secs(1));
+                (settings.max_length, settings.on_full) =
+                    (Some(20), Some(*rng.pick(&[OnFull::DropOldest, OnFull::Reject])));
+                (options.auto_delete, options.expires) =
+                    (rng.percent(20), rng.percent(40).then_some(Duration::from_secs(3)));
+                options.key_header = rng.percent(30).then(String::new);
+                options.dead_letter = Some(DeadLetter { exchange: other.into(), routing_key: None });
+                topology.declare_queue(queue, settings, options).await
+            }
+            7..=10 => {
+                let mut exchange =
+                    Exchange::new(name, *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]));
+                (exchange.auto_delete, exchange.alternate) =
+                    (rng.percent(30), rng.percent(50).then(|| other.into()));
+                topology.declare_exchange(exchange).await
+            }
+            11 => topology.unbind(binding).await,
+            12 => topology.renew_queue(queue).await,
+            13 => topology.remove_queue(queue, rng.percent(50), rng.percent(50)).await,
+            14 => topology.remove_exchange(name, rng.percent(50)).await,
+            15 => topology.queue(queue).await.map(drop),
+            16 => topology.exchanges().await.map(drop),
+            17 => topology.bindings_from(name).await.map(drop),
+            _ => topology.bind(binding).await,
         }
-        7..=10 => {
-            let mut exchange = Exchange::new(name, *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]));
-            (exchange.auto_delete, exchange.alternate) =
-                (rng.percent(30), rng.percent(50).then(|| other.into()));
-            topology.declare_exchange(exchange).await
-        }
-        11 => topology.unbind(binding).await,
-        12 => topology.renew_queue(queue).await,
-        13 => topology.remove_queue(queue, rng.percent(50), rng.percent(50)).await,
-        14 => topology.remove_exchange(name, rng.percent(50)).await,
-        15 => topology.queue(queue).await.map(drop),
-        16 => topology.exchanges().await.map(drop),
-        17 => topology.bindings_from(name).await.map(drop),
-        _ => topology.bind(binding).await,
-    }
+    };
+    cx.call(call, work, |()| Answer::Done).await
 }

@@ -1,0 +1,118 @@
+//! B5 and B11 for queues that get their messages from exchanges: receipts have unique positions that follow
+//! real time, and queue statistics agree with them. Dead letters have no receipts, so they only widen the
+//! upper bound.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::queue_stats;
+use crate::check::history_index::{Op, Past};
+use crate::check::report::Report;
+use crate::history::{Answer, Call};
+
+/// The names that were declared for exchanges.
+pub(super) fn queues<'a>(past: &Past<'a>) -> BTreeSet<&'a str> {
+    let declared = past.ops.values().filter_map(|op| match op.call {
+        Call::DeclareQueue { queue } => Some(queue.as_str()),
+        _ => None,
+    });
+    declared.collect()
+}
+
+pub(super) fn check(past: &Past<'_>, report: &mut Report) {
+    let queues = queues(past);
+    for queue in &queues {
+        // By position: the event that confirmed it.
+        let mut confirmed = BTreeMap::new();
+        for op in past.ops.values() {
+            let Some((returned, at, answer)) = op.returned else { continue };
+            let before = confirmed.iter().rfind(|(_, event)| **event < op.invoked);
+            let last = before.map_or(0, |(position, _)| *position);
+            match (op.call, answer) {
+                (_, Answer::Routed(copies)) => {
+                    for (_, position) in copies.iter().filter(|(name, _)| name == queue) {
+                        if confirmed.insert(*position, returned).is_some() || *position <= last {
+                            let what =
+                                format!("#{} got position {position} of {queue} again or late", op.id.0);
+                            report.safety("P2", "B5-positions", at, what);
+                        }
+                    }
+                }
+                (Call::Stat { queue: name }, Answer::Stat(stat)) if name == queue => {
+                    let begun = past.ops.values().take_while(|op| op.invoked < returned);
+                    let most = begun.map(|op| copies_max(op, queue, queues.len() as u64)).sum();
+                    // Any message may have expired.
+                    queue_stats::judge(op, stat, (last..=most, 0..=stat.last_position), report);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The most messages that a call can add to `queue`, directly or as dead letters.
+fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
+    // Until it is rejected, a message passes each queue once. This counts such paths between two queues.
+    let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
+    let through_any = 1 + (queues - 1) * paths;
+    match (op.call, op.returned.map(|(_, _, answer)| answer)) {
+        (_, Some(Answer::Routed(copies))) => {
+            copies.iter().map(|(name, _)| if name == queue { 1 } else { paths }).sum()
+        }
+        (Call::PublishVia { .. }, Some(Answer::Refused(_) | Answer::NotDone(_))) => 0,
+        (Call::PublishVia { messages, .. } | Call::ConsumeRouted { messages, .. }, _) => {
+            messages * through_any
+        }
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::fixtures::Story;
+
+    fn publish() -> Call {
+        Call::PublishVia { exchange: "x".into(), messages: 1 }
+    }
+
+    fn confirmed(copies: &[(&str, u64)]) -> Story {
+        let mut story = Story::default();
+        for (queue, position) in copies {
+            story.did(1, Call::DeclareQueue { queue: (*queue).into() }, Answer::Done);
+            story.did(1, publish(), Answer::Routed(vec![((*queue).into(), *position)]));
+        }
+        story
+    }
+
+    fn accepted_last_positions(story: impl Fn() -> Story) -> Vec<u64> {
+        let is_accepted = |last: &u64| {
+            let mut story = story();
+            story.empty(*last);
+            story.found(super::super::check).is_empty()
+        };
+        (0..9).filter(is_accepted).collect()
+    }
+
+    #[test]
+    fn the_last_position_counts_publishes_through_exchanges() {
+        assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])), [2]);
+    }
+
+    #[test]
+    fn an_unanswered_publish_or_a_dead_letter_may_add_a_message() {
+        let unanswered = || {
+            let mut story = confirmed(&[("q", 1)]);
+            story.invoke(1, publish());
+            story
+        };
+        assert_eq!(accepted_last_positions(unanswered), [1, 2]);
+        assert_eq!(accepted_last_positions(|| confirmed(&[("q", 1), ("other", 1)])), [1, 2]);
+    }
+
+    #[test]
+    fn a_repeated_or_decreasing_position_is_reported() {
+        for second in [1, 2] {
+            assert_eq!(confirmed(&[("q", 2), ("q", second)]).found(check).len(), 1);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Clients that try to use up a node's connections, request memory and response memory.
+
+use std::io;
+
+use futures::future::try_join_all;
+use prost::Message as _;
+use quorate_proto::v1::{PeekRequest, ReadRequest};
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::sleep;
+
+use super::frames::{CONTINUATION, DATA, END_HEADERS, HEADERS, PREFACE, SETTINGS, frame, headers};
+use crate::drills::harness::ms;
+use crate::world::ClientHost;
+
+const END_STREAM: u8 = 1;
+const LIST: &str = "/quorate.v1.Queues/List";
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Abuse {
+    UnfinishedRequests,
+    ByteByByte,
+    ConnectionFlood,
+    LongHeaders,
+    UnreadStreams,
+    UnreadLargeMessages,
+}
+
+impl Abuse {
+    pub(super) const ALL: [Self; 6] = [
+        Self::UnfinishedRequests,
+        Self::ByteByByte,
+        Self::ConnectionFlood,
+        Self::LongHeaders,
+        Self::UnreadStreams,
+        Self::UnreadLargeMessages,
+    ];
+
+    /// Returns only if the node cannot be reached.
+    pub(super) async fn run(self, host: &ClientHost, node: usize) -> io::Result<()> {
+        let open = async |count: usize, frames: &[u8]| {
+            let bytes = [PREFACE, &frame(SETTINGS, 0, 0, &[]), frames].concat();
+            let one = async |_| {
+                let mut connection = host.dial(node).await?;
+                connection.write_all(&bytes).await.map(|()| connection)
+            };
+            try_join_all((0..count).map(one)).await
+        };
+        let _held = match self {
+            Self::UnfinishedRequests => {
+                open(2, &calls("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99])).await?
+            }
+            Self::ByteByByte => {
+                let mut connections = open(500, &[]).await?;
+                for byte in frame(HEADERS, END_HEADERS, 1, &headers(LIST, &[])) {
+                    for connection in &mut connections {
+                        let _ = connection.write_all(&[byte]).await; // the node may have closed it
+                    }
+                    sleep(ms(100)).await;
+                }
+                connections
+            }
+            Self::ConnectionFlood => loop {
+                futures::join!(open(10, &[]), sleep(ms(10))).0?;
+            },
+            Self::LongHeaders => {
+                let block = headers(LIST, &[("a", &*"x".repeat(16_000)); 64]);
+                let piece = |(nth, piece)| frame(if nth == 0 { HEADERS } else { CONTINUATION }, 0, 1, piece);
+                let frames = block.chunks(16_384).enumerate().map(piece).collect::<Vec<_>>().concat();
+                loop {
+                    futures::join!(open(1, &frames), sleep(ms(10))).0?;
+                }
+            }
+            Self::UnreadStreams => {
+                let read = ReadRequest { queue: "many".into(), ..Default::default() }.encode_to_vec();
+                open(20, &calls("/quorate.v1.Queues/Read", read.len(), &read)).await?
+            }
+            Self::UnreadLargeMessages => {
+                let peek = PeekRequest { queue: "large".into(), ..Default::default() }.encode_to_vec();
+                open(20, &calls("/quorate.v1.Queues/Peek", peek.len(), &peek)).await?
+            }
+        };
+        std::future::pending().await
+    }
+}
+
+/// Fifty calls, each of which announces a request of `length` bytes and sends `sent`.
+fn calls(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
+    let body = [&[0][..], &(length as u32).to_be_bytes(), sent].concat();
+    let flags = if sent.len() == length { END_STREAM } else { 0 };
+    let call = |stream| {
+        [frame(HEADERS, END_HEADERS, stream, &headers(path, &[])), frame(DATA, flags, stream, &body)]
+    };
+    (1..100).step_by(2).flat_map(call).flatten().collect()
+}

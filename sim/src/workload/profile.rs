@@ -1,0 +1,112 @@
+//! Applies a fault profile to the workload. Its clients are busier than randomly drawn ones, so that a short
+//! run is enough.
+
+use std::time::Duration;
+
+use super::plan::{
+    ActorPlan, AdminPlan, AgainPlan, ConsumerPlan, CopyingPlan, CrowdPlan, EverythingPlan, HostPlan, Mix,
+    ProducerPlan, ReaderPlan, Role, SchedulingPlan, TTL_LONG_MS, UsersPlan, WorkloadPlan, some_queues,
+};
+use crate::plan::{Actor, Profile};
+use crate::seed::Rng;
+
+impl WorkloadPlan {
+    /// The workload of a seed, with the choices that a profile fixes.
+    pub(crate) fn new(seed: u64, profile: &Profile) -> Self {
+        let rng = &mut Rng::new(seed, "workload");
+        let mut plan = if profile.plain { Self::plain(rng) } else { Self::from_seed(rng) };
+        let has_exchanges = profile.actors.contains(&Actor::Exchanges);
+        let drawn = (!profile.plain && !has_exchanges && seed.is_multiple_of(2)).then_some(&Actor::Exchanges);
+        for actor in profile.actors.iter().chain(drawn) {
+            plan.add(plan.roles(*actor, rng));
+        }
+        for queue in &mut plan.queues {
+            queue.lease_ms = profile.lease_ms.unwrap_or(queue.lease_ms);
+        }
+        if let Some(ms) = profile.client_life_ms {
+            plan.hosts.fill(HostPlan { lives_ms: Some((ms / 2, ms)), down_ms: (0, ms / 4) });
+        }
+        plan
+    }
+
+    /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
+    fn plain(rng: &mut Rng) -> Self {
+        let (queues, hosts) = (some_queues(rng, 2), vec![HostPlan { lives_ms: None, down_ms: (0, 0) }; 2]);
+        let mut plan = Self { seed: rng.next(), queues, hosts, actors: Vec::new(), max_deaths: None };
+        for (nth, queue) in plan.queues.iter_mut().enumerate() {
+            (queue.total, queue.lease_ms, queue.backoff_ms) = (nth == 0, 1000, (100, 300));
+        }
+        for queue in 0..plan.queues.len() {
+            plan.add(vec![Role::Producer(plan.producer(queue, rng)), Role::Consumer(consumer(queue, rng))]);
+        }
+        plan.add(vec![Role::Reader(ReaderPlan { every_ms: (100, 500) })]);
+        plan
+    }
+
+    fn add(&mut self, roles: Vec<Role>) {
+        for (nth, role) in roles.into_iter().enumerate() {
+            let host = nth % self.hosts.len();
+            self.actors.push(ActorPlan { host, timeout: Duration::from_secs(3), quiet: None, role });
+        }
+    }
+
+    fn producer(&self, queue: usize, rng: &mut Rng) -> ProducerPlan {
+        ProducerPlan {
+            session: Some(format!("added-{}", self.actors.len())),
+            ttl_ms: TTL_LONG_MS,
+            window: 16,
+            bytes: (16, 8000),
+            burst: (1, 4),
+            every_ms: (100, 600),
+            ..ProducerPlan::sample(rng, 0, queue, 1)
+        }
+    }
+
+    fn roles(&self, actor: Actor, rng: &mut Rng) -> Vec<Role> {
+        let (every_ms, queues) = ((20, 150), 0..self.queues.len());
+        let busy = ProducerPlan { every_ms, flush_percent: 0, ..self.producer(queues.end - 1, rng) };
+        let bulk = CrowdPlan { every_ms, messages: 200, long_percent: 0, long_max: 8 };
+        match actor {
+            Actor::Producer => vec![Role::Producer(busy)],
+            Actor::RivalProducers => vec![Role::Producer(ProducerPlan { shared_session: true, ..busy }); 2],
+            Actor::FailingConsumer => {
+                let mix = Mix { retry: 15, release: 15, extend: 20, late: 8, never: 8 };
+                let failing = |queue| ConsumerPlan { mix, credit_percent: 50, ..consumer(queue, rng) };
+                queues.map(failing).map(Role::Consumer).collect()
+            }
+            Actor::HoardingConsumer => {
+                let mix = Mix { never: 50, ..Mix::default() };
+                let hoarding =
+                    |queue| ConsumerPlan { mix, credit: 500, stay: (10, 30), ..consumer(queue, rng) };
+                queues.map(hoarding).map(Role::Consumer).collect()
+            }
+            Actor::Reader => vec![Role::Reader(ReaderPlan { every_ms: (5, 60) })],
+            Actor::Admin => vec![Role::Admin(AdminPlan { every_ms, scratch: 1 })],
+            Actor::AllFeatures => {
+                vec![Role::Everything(EverythingPlan {
+                    queue: format!("model-{}", self.actors.len()),
+                    every_ms,
+                })]
+            }
+            Actor::Recreate => vec![Role::Again(AgainPlan { every_ms, delete_percent: 8, keep: 4 }); 2],
+            Actor::Bulk => vec![Role::Crowd(bulk)],
+            Actor::LargeRequests => {
+                vec![Role::Crowd(CrowdPlan { every_ms: (500, 1000), long_percent: 100, ..bulk })]
+            }
+            Actor::Users => vec![Role::Users(UsersPlan { every_ms })],
+            Actor::Schedules => vec![Role::Scheduling(SchedulingPlan { every_ms: (100, 500) })],
+            Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
+            Actor::Exchanges => vec![Role::Routing(every_ms); 3],
+        }
+    }
+}
+
+fn consumer(queue: usize, rng: &mut Rng) -> ConsumerPlan {
+    ConsumerPlan {
+        credit: rng.between(2, 8),
+        session_timeout_ms: 2000,
+        think_ms: (0, 50),
+        away_ms: (10, 300),
+        ..ConsumerPlan::sample(rng, queue)
+    }
+}
