@@ -3,18 +3,20 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::run::{cargo, command, root, run, step};
+use crate::run::{cargo, command, root, run};
+use crate::summary::step;
 
 const PYTHON: &str = "client/python";
 const TYPESCRIPT: &str = "client/typescript";
-const CONFORMANCE: &str = "tests/conformance";
-const AMQP: &str = "tests/amqp";
-const KUBERNETES: &str = "tests/kubernetes";
+pub const CONFORMANCE: &str = "tests/conformance";
+pub const AMQP: &str = "tests/amqp";
+pub const KUBERNETES: &str = "tests/kubernetes";
 /// The client crate and those that it needs.
 const CRATES: &str = "-p quorate-simpoint -p quorate-terms -p quorate-proto -p quorate-tls -p quorate-client";
 
 pub fn lint() -> bool {
-    check(PYTHON, "lint") & check(TYPESCRIPT, "lint") & check(AMQP, "lint") & check(KUBERNETES, "lint")
+    let folders = [PYTHON, TYPESCRIPT, AMQP, KUBERNETES, "tests/release", "docs"];
+    !folders.map(|folder| check(folder, "lint")).contains(&false)
 }
 
 /// Needs [`build`].
@@ -22,9 +24,8 @@ pub fn test() -> bool {
     check(PYTHON, "test") & check(TYPESCRIPT, "test") & check(CONFORMANCE, "test") & check(AMQP, "test")
 }
 
-pub fn full() -> bool {
-    let suites = || check(CONFORMANCE, "full") & check(AMQP, "full") & check(KUBERNETES, "test");
-    build() && suites() & check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
+pub fn packages() -> bool {
+    build() && check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
 }
 
 /// Cargo caches packaged crates by version and target directory, and would verify against an earlier run's.
@@ -36,10 +37,12 @@ fn crates() -> bool {
 
 /// With `--tests`, dependencies have the same features as for the Rust tests, and are built once.
 pub fn build() -> bool {
-    step("native modules", || cargo("build --workspace --exclude xtask --locked --lib --bins --tests", &[]))
+    step("native modules", || {
+        cargo("build --profile test --workspace --exclude xtask --locked --lib --bins --tests", &[])
+    })
 }
 
-fn check(folder: &str, what: &str) -> bool {
+pub fn check(folder: &str, what: &str) -> bool {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
     let built = root().join(target).join("debug");
     let mut script = command(&format!("{folder}/check.sh"));

@@ -1,6 +1,7 @@
 //! Formatting, Clippy, rustdoc, the console's checks and licences.
 
-use crate::run::{PRODUCT, SIMULATOR, cargo, command, root, run, step};
+use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
+use crate::summary::step;
 
 const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
 /// Warnings are errors. Pages may link to private items, except the client's, whose crate denies that itself.
@@ -16,12 +17,9 @@ pub fn format() -> bool {
 
 /// What CI checks before the tests.
 pub fn lint() -> bool {
-    format()
-        && step("Clippy", || {
-            each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"])
-        })
-        && step("console", console)
-        && crate::clients::lint()
+    let clippy = || each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"]);
+    // Clippy often has only one crate to work on.
+    format() && both(|| step("Clippy", clippy), || step("console", console) & crate::clients::lint())
 }
 
 /// Lints and type-checks the console, and compares its committed bundle with a fresh build.
@@ -35,7 +33,9 @@ pub fn everything_else() -> bool {
     // Of the whole workspace, so that dependencies keep their features and are not built again.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
-    step("client-only build", || cargo(client_only, &[]))
+    let example =
+        "clippy -p quorate-client --example outbox --features postgres-example --locked -- -D warnings";
+    step("client-only build", || cargo(client_only, &[]) && cargo(example, &[]))
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))
         // Advisories need a database that not every machine can reach.

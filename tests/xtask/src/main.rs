@@ -1,9 +1,13 @@
 //! The project's own commands: `cargo xtask COMMAND`. Each prints the commands that it runs.
 
+#[cfg(test)]
+mod ci_cache;
 mod clients;
+mod full;
 mod fuzz;
 mod lint;
 mod run;
+mod summary;
 #[cfg(test)]
 mod tidy;
 mod tiers;
@@ -15,12 +19,17 @@ const USAGE: &str = "\
 usage: cargo xtask COMMAND [ARGUMENT…]
 
   check            formatting, source rules, unit and state-machine tests: the edit loop
-  test [NAME]      every test that guards a promise, or those whose names contain NAME
+  test             the product's tests and short simulations; needs only Rust, a C compiler and curl
+  test NAME        the Rust tests whose names contain NAME
+  suites           the suites that need Python, Node.js or Helm, and the remaining simulations
   full             the slow tests: chaos, drills, planted bugs, fresh seeds, fuzzers; needs root
+    --resume       skips the steps that passed on this commit
+    --skip STEPS   skips these steps, separated by commas
   clients          the tests of the Python and TypeScript clients, and the conformance suite
   tidy             the source rules alone
   lint             formatting, Clippy, and the linters and type checkers of the console and the clients
-  verify           lint, then test: what CI runs
+  verify           lint, test and suites: what CI runs, but on the working tree
+  dist [PART…]     builds the release files in target/packages
   fix              formats, and applies Clippy's suggestions
   sim ARGUMENT…    the simulator: `cargo xtask sim run --seed 7`
   fuzz [SECONDS]   fuzzes each decoder for this long [default: 60]; needs a C++ compiler
@@ -34,12 +43,21 @@ fn main() -> ExitCode {
     std::env::set_current_dir(run::root()).expect("the root of the repository");
     let done = match args.as_slice() {
         ["check"] => tiers::check(),
-        ["test", filters @ ..] => tiers::test(filters),
-        ["full"] => tiers::full(),
+        ["test"] => tiers::test(),
+        ["test", parts @ ..] => tiers::named(parts),
+        ["suites"] => tiers::suites(),
+        ["full", args @ ..] => match full::Options::parse(args) {
+            Ok(options) => full::run(&options),
+            Err(problem) => {
+                eprintln!("{problem}");
+                return ExitCode::from(2);
+            }
+        },
+        ["dist", parts @ ..] => run::run(run::command("tests/release/build.sh").args(parts)),
         ["clients"] => clients::build() && clients::test(),
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
-        ["verify"] => lint::lint() && tiers::test(&[]),
+        ["verify"] => lint::lint() && tiers::test() & tiers::suites(),
         ["fix"] => lint::fix(),
         ["sim", rest @ ..] => tiers::sim(rest),
         ["fuzz"] => fuzz::run("60"),
@@ -57,5 +75,6 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    summary::print(done);
     if done { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

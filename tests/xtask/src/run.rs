@@ -11,16 +11,6 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/xtask is two below the root")
 }
 
-/// Runs one step under a heading, and prints how long it took.
-pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
-    println!("== {name}");
-    #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
-    let began = std::time::Instant::now();
-    let done = work();
-    println!("== {name}: {} after {} s", if done { "done" } else { "FAILED" }, began.elapsed().as_secs());
-    done
-}
-
 /// Runs cargo with these space-separated arguments, and then `more`.
 pub fn cargo(args: &str, more: &[&str]) -> bool {
     run(command("cargo").args(args.split(' ')).args(more))
@@ -48,5 +38,19 @@ pub fn run(command: &mut Command) -> bool {
 
 /// Whether a shell command succeeds. It prints nothing.
 pub fn succeeds(script: &str) -> bool {
-    command("sh").args(["-c", script]).output().is_ok_and(|output| output.status.success())
+    output(script).is_some()
+}
+
+/// What a shell command prints, if it succeeds.
+pub fn output(script: &str) -> Option<String> {
+    let output = command("sh").args(["-c", script]).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Runs two jobs at once, and tells whether both succeeded.
+pub fn both(one: impl FnOnce() -> bool, other: impl FnOnce() -> bool + Send) -> bool {
+    std::thread::scope(|scope| {
+        let other = scope.spawn(other);
+        one() & other.join().unwrap_or(false)
+    })
 }

@@ -1,72 +1,66 @@
-//! The three tiers of tests. A test belongs to `full` by being marked `ignore`.
+//! The tests of the edit loop and of CI. A test belongs to the full tier by being marked `ignore`.
 
 use std::process::Command;
-use std::time::SystemTime;
 
-use crate::run::{PRODUCT, SIMULATOR, cargo, command, run, step, succeeds};
-use crate::{clients, fuzz, lint, tools};
+use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
+use crate::summary::{run_tests, step, tests_run};
+use crate::{clients, lint};
 
 /// xtask's own tests are the source rules, which `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
+/// The simulations of `test`. `suites` runs the others.
+const SHORT_SIMULATIONS: [&str; 3] = ["determinism::short", "drills::failover", "regressions::torn_batches"];
 
 pub fn tidy() -> bool {
-    step("source rules", || cargo("test --quiet --locked --package xtask", &[]))
+    step("source rules", || cargo_tests("test --quiet --locked --package xtask"))
 }
 
 /// The edit loop. It selects the whole workspace, so that it shares its features and builds with `test`.
 pub fn check() -> bool {
     // The one that is skipped fills entries to their limits, which takes a minute.
-    let tests = "--lib --bins --test machine --test model -- --skip touches_more_rows_than";
-    lint::format()
-        && tidy()
-        && step("unit and state-machine tests", || {
-            run(runner(PRODUCT, "check").args(tests.split(' ')).env("QUORATE_CASES", "64"))
-        })
+    let mut tests =
+        runner(PRODUCT, "check", "--lib --bins --test machine --test model -- --skip touches_more_rows_than");
+    tests.env("QUORATE_CASES", "64");
+    lint::format() && tidy() && step("unit and state-machine tests", || run_tests(tests))
 }
 
-/// `filters` are parts of test names.
-pub fn test(filters: &[&str]) -> bool {
-    let tests = |manifest| run(runner(manifest, "default").args(filters));
-    let doc_tests = || cargo(&format!("test --doc {PACKAGES}"), &[]);
-    // The later steps run although one fails, so that one run shows every failure.
-    let done = [
-        !filters.is_empty() || tidy(),
-        build(PRODUCT) && step("product tests", || tests(PRODUCT)),
-        // Only nextest leaves them out.
-        !filters.is_empty() || !has_nextest() || step("doc tests", doc_tests),
-        !filters.is_empty() || clients::build() && clients_while_the_simulator_builds(),
-        build(SIMULATOR) && step("simulator tests", || tests(SIMULATOR)),
-    ];
-    !done.contains(&false)
-}
-
-/// The clients' tests mostly wait.
-fn clients_while_the_simulator_builds() -> bool {
-    std::thread::scope(|scope| {
-        scope.spawn(|| build(SIMULATOR));
-        clients::test()
-    })
-}
-
-/// Everything that `test` leaves out.
-pub fn full() -> bool {
-    let only = if has_nextest() { "--run-ignored only" } else { "--tests -- --ignored --skip ::how_" };
-    let ignored = |manifest| run(runner(manifest, "full").args(only.split(' ')));
-    if !step("tools", tools::install) {
+/// What needs only Rust, a C compiler and curl. Later steps run although one fails, to show every failure.
+pub fn test() -> bool {
+    if !succeeds("curl --version") {
+        eprintln!("the tests need curl");
         return false;
     }
-    let done = [
-        lint::everything_else(),
-        build(PRODUCT) && step("slow product tests", || ignored(PRODUCT)),
-        clients::full(),
-        step("more model cases", || {
-            run(runner(PRODUCT, "full").args(["--test", "model"]).env("QUORATE_CASES", "1000"))
-        }),
-        build(SIMULATOR) && step("slow simulator tests", || ignored(SIMULATOR)),
-        step("fresh seeds", || soak(&fresh_seeds(40))),
-        step("fuzzers", || fuzz::run("10")),
-    ];
-    !done.contains(&false)
+    let product = || {
+        // Only nextest leaves them out.
+        let doc_tests =
+            !has_nextest() || step("doc tests", || cargo_tests(&format!("test --doc {PACKAGES}")));
+        doc_tests & tests("product tests", PRODUCT, "--exclude quorate-chart-tests")
+    };
+    let short = format!("-- {}", SHORT_SIMULATIONS.join(" "));
+    tidy()
+        & (build(PRODUCT) && product())
+        & (build(SIMULATOR) && tests("short simulations", SIMULATOR, &short))
+}
+
+/// The Rust tests whose names contain one of these parts.
+pub fn named(parts: &[&str]) -> bool {
+    let of = |name, manifest| build(manifest) && tests(name, manifest, &parts.join(" "));
+    let done = of("product tests", PRODUCT) & of("simulator tests", SIMULATOR);
+    if done && tests_run() == 0 {
+        eprintln!("no test outside the full tier matches {parts:?}");
+        return false;
+    }
+    done
+}
+
+/// What CI runs besides `test`. The clients' tests mostly wait, so the simulations run beside them.
+pub fn suites() -> bool {
+    let others = format!("-- --skip {}", SHORT_SIMULATIONS.join(" --skip "));
+    clients::build()
+        && build(SIMULATOR)
+        && step("CI cache", || cargo_tests("test --quiet --locked --package xtask -- --ignored"))
+            & tests("chart", PRODUCT, "--test chart")
+            & both(clients::test, || tests("simulator tests", SIMULATOR, &others))
 }
 
 pub fn sim(args: &[&str]) -> bool {
@@ -77,10 +71,14 @@ pub fn soak(seeds: &str) -> bool {
     sim(&["sweep", "--seeds", seeds, "--seconds", "30"])
 }
 
-/// A range that no earlier run has used. From 2^40 on, every third seed upgrades from format version 1.
-fn fresh_seeds(count: u64) -> String {
-    let first = (1 << 40) + SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()) * count;
-    format!("{first}..{}", first + count)
+fn tests(name: &str, manifest: &str, args: &str) -> bool {
+    step(name, || run_tests(runner(manifest, "default", args)))
+}
+
+fn cargo_tests(args: &str) -> bool {
+    let mut cargo = command("cargo");
+    cargo.args(args.split(' '));
+    run_tests(cargo)
 }
 
 fn packages(manifest: &str) -> String {
@@ -88,21 +86,24 @@ fn packages(manifest: &str) -> String {
 }
 
 /// Builds the tests, and the examples that they run.
-fn build(manifest: &str) -> bool {
-    step(&format!("build {manifest}"), || cargo(&format!("test --no-run {}", packages(manifest)), &[]))
+pub fn build(manifest: &str) -> bool {
+    let name = if manifest == PRODUCT { "build the product" } else { "build the simulator" };
+    step(name, || cargo(&format!("test --no-run {}", packages(manifest)), &[]))
 }
 
-fn has_nextest() -> bool {
+pub fn has_nextest() -> bool {
     succeeds("cargo nextest --version")
 }
 
 /// nextest with a profile of `.config/nextest.toml`, or else `cargo test`.
-fn runner(manifest: &str, profile: &str) -> Command {
-    let args = match has_nextest() {
+pub fn runner(manifest: &str, profile: &str, args: &str) -> Command {
+    let runner = match has_nextest() {
         true => format!("nextest run --no-tests=warn --profile {profile}"),
         false => "test --no-fail-fast".to_owned(),
     };
-    let mut cargo = command("cargo");
-    cargo.args(args.split(' ')).args(packages(manifest).split(' '));
+    // Simulated time does not suffer when the simulations yield to tests that have real deadlines.
+    let mut cargo = command("nice");
+    cargo.args(["-n", if manifest == SIMULATOR { "15" } else { "0" }, "cargo"]);
+    cargo.args(format!("{runner} {} {args}", packages(manifest)).split_whitespace());
     cargo
 }

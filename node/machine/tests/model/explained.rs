@@ -86,8 +86,12 @@ impl Cured {
     }
 
     fn entry(&mut self, op: Op) -> Result<Applied, String> {
-        let applied = apply_within(&mut self.store, &encoded(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]), ENTRY_ROWS)
-            .map_err(|error| format!("the machine failed: {error}"))?;
+        let applied = apply_within(
+            &mut self.store,
+            &encoded(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]),
+            ENTRY_ROWS,
+        )
+        .map_err(|error| format!("the machine failed: {error}"))?;
         self.next_deadline_ms = applied.next_deadline_ms;
         Ok(applied)
     }

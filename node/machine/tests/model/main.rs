@@ -29,9 +29,9 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
 use quorate_machine::command::{Batch, Measured, Op, Tick};
-use quorate_machine::versions::EXCHANGES;
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::reply::Outcome;
+use quorate_machine::versions::EXCHANGES;
 use quorate_machine::work::{Kind, Step};
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply_within, check, digest, read};
 use quorate_model::naive::Naive;
@@ -170,8 +170,8 @@ impl Machine {
     }
 
     fn version(&self) -> u32 {
- if self.upgrade.1 > 0 { self.upgrade.0 } else { FORMAT_VERSION }
-}
+        if self.upgrade.1 > 0 { self.upgrade.0 } else { FORMAT_VERSION }
+    }
 
     /// Whether the model is told how far the machine got: it does all there is to do, unless there is little
     /// room. A tick is told of in any case, and so is a publish, which may share a chunk.

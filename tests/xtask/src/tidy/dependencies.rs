@@ -136,16 +136,50 @@ fn the_simulator_builds_with_the_versions_of_the_product() {
     );
 }
 
+/// Each package with its resolved features.
+fn resolved(selection: &str) -> BTreeSet<String> {
+    let tree = format!("cargo tree --locked {selection} --prefix none --format '{{p}} {{f}}'");
+    let tree = crate::run::output(&tree).expect("cargo tree succeeds");
+    tree.lines().map(|line| line.trim_end_matches(" (*)").trim().to_owned()).collect()
+}
+
+#[test]
+fn the_simulator_and_the_tests_resolve_the_same_features() {
+    let edges = "--edges no-build,no-proc-macro";
+    let product = resolved(&format!("--workspace --exclude xtask {edges}"));
+    let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+    // No large crate depends on these.
+    let may_differ = ["quorate-", "futures ", "rand v0.9", "regex-", "tracing-subscriber "];
+    let differing: Vec<String> = resolved(&format!("--manifest-path sim/Cargo.toml {edges}"))
+        .difference(&product)
+        .filter(|line| product.iter().any(|other| package(other) == package(line)))
+        .filter(|line| !may_differ.iter().any(|name| line.starts_with(name)))
+        .cloned()
+        .collect();
+    assert_none(&differing, "these and their dependents are built twice: enable the same features in both");
+}
+
+#[test]
+fn the_client_builds_without_server_dependencies() {
+    let is_heavy = |line: &String| {
+        ["axum ", "x509-parser ", "tokio-postgres "].iter().any(|name| line.starts_with(name))
+    };
+    let heavy: Vec<String> =
+        resolved("-p quorate-client --edges normal").into_iter().filter(is_heavy).collect();
+    assert_none(&heavy, "every user of the client would compile these");
+}
+
 fn table_of(path: &str) -> toml::Table {
     fs::read_to_string(root().join(path)).expect("a file of cargo's").parse().expect("TOML")
 }
 
 /// How a workspace builds what both of them build and is not the project's own.
 fn product_profile(manifest: &toml::Table) -> BTreeMap<&String, String> {
-    let packages = manifest["profile"]["dev"]["package"].as_table().expect("a table");
+    let of = |profile| manifest["profile"].get(profile)?["package"].as_table();
+    let packages = ["dev", "test"].into_iter().filter_map(of).flatten();
     let alone = ["libsqlite3-sys", "turmoil"];
     let of_others =
-        packages.iter().filter(|(name, _)| !name.starts_with("quorate") && !alone.contains(&name.as_str()));
+        packages.filter(|(name, _)| !name.starts_with("quorate") && !alone.contains(&name.as_str()));
     of_others.map(|(name, profile)| (name, profile.to_string())).collect()
 }
 

@@ -1,0 +1,128 @@
+//! The full tier: everything that CI leaves out. It records the steps that pass, so that it can resume.
+
+use std::fs;
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::run::{PRODUCT, SIMULATOR, cargo, output, root};
+use crate::summary::{run_tests, skip, step};
+use crate::tiers::{build, has_nextest, runner, soak};
+use crate::{clients, fuzz, lint, tools};
+
+type Step = (&'static str, fn() -> bool);
+
+const OUTBOX_EXAMPLE: &str = "build --locked -p quorate-client --example outbox --features postgres-example";
+
+const STEPS: [Step; 12] = [
+    ("lints", lint::everything_else),
+    ("benchmarks", benchmarks),
+    ("site", || clients::check("docs", "site")),
+    ("product", || cargo(OUTBOX_EXAMPLE, &[]) && ignored(PRODUCT)),
+    ("conformance", || clients::build() && clients::check(clients::CONFORMANCE, "full")),
+    ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
+    ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),
+    ("packages", clients::packages),
+    ("model", more_model_cases),
+    ("simulator", || ignored(SIMULATOR)),
+    ("seeds", || soak(&fresh_seeds(40))),
+    ("fuzzers", || fuzz::run("10")),
+];
+
+#[derive(Default)]
+pub struct Options<'a> {
+    resume: bool,
+    skip: Vec<&'a str>,
+}
+
+impl<'a> Options<'a> {
+    pub fn parse(args: &[&'a str]) -> Result<Self, String> {
+        let (mut options, mut args, names) = (Self::default(), args.iter(), STEPS.map(|(name, _)| name));
+        while let Some(arg) = args.next() {
+            match *arg {
+                "--resume" => options.resume = true,
+                "--skip" => options.skip.extend(args.next().unwrap_or(&"").split(',')),
+                _ => return Err(format!("unknown argument {arg:?}")),
+            }
+        }
+        match options.skip.iter().find(|name| !names.contains(name)) {
+            Some(name) => Err(format!("unknown step {name:?}; the steps are {}", names.join(", "))),
+            None => Ok(options),
+        }
+    }
+}
+
+pub fn run(options: &Options<'_>) -> bool {
+    // Results count only for an unchanged commit. The fuzzers add files to their corpus.
+    let commit =
+        || output(r#"test -z "$(git status --porcelain -- ':!tests/fuzz/corpus')" && git rev-parse HEAD"#);
+    step("tools", tools::install) && run_steps(&STEPS, options, &root().join("target/full"), commit)
+}
+
+/// `records` has a file for each step that passed, which holds the commit.
+fn run_steps(
+    steps: &[Step],
+    options: &Options<'_>,
+    records: &Path,
+    commit: impl Fn() -> Option<String>,
+) -> bool {
+    let mut done = true;
+    for (name, work) in steps {
+        let (record, before) = (records.join(name), commit());
+        if options.skip.contains(name) {
+            skip(name, "--skip");
+        } else if options.resume && before.is_some() && fs::read_to_string(&record).ok() == before {
+            skip(name, "passed on this commit");
+        } else {
+            let passed = step(name, work);
+            let tested =
+                commit().filter(|after| passed && before.as_ref() == Some(after)).unwrap_or_default();
+            fs::create_dir_all(records)
+                .and_then(|()| fs::write(record, tested))
+                .expect("target/ is writable");
+            done &= passed;
+        }
+    }
+    done
+}
+
+fn ignored(manifest: &str) -> bool {
+    let only = if has_nextest() { "--run-ignored only" } else { "--tests -- --ignored --skip ::how_" };
+    build(manifest) && run_tests(runner(manifest, "full", only))
+}
+
+fn benchmarks() -> bool {
+    let check =
+        |name| cargo(&format!("check --locked --all-targets --manifest-path bench/{name}/Cargo.toml"), &[]);
+    check("micro") & check("rivals")
+}
+
+fn more_model_cases() -> bool {
+    let mut tests = runner(PRODUCT, "full", "--test model");
+    tests.env("QUORATE_CASES", "1000");
+    run_tests(tests)
+}
+
+/// A range that no earlier run has used.
+fn fresh_seeds(count: u64) -> String {
+    let first = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs()) * count;
+    format!("{first}..{}", first + count)
+}
+
+#[test]
+fn resuming_skips_only_steps_that_passed_on_the_same_commit() {
+    let records = std::env::temp_dir().join(format!("quorate-full-{}", std::process::id()));
+    let run = |work: fn() -> bool, resume, commit: Option<&str>| {
+        run_steps(&[("step", work)], &Options { resume, skip: Vec::new() }, &records, || {
+            commit.map(Into::into)
+        })
+    };
+    // A step that would fail is reported as passed only if it is skipped.
+    for (resume, commit, is_skipped) in
+        [(true, Some("a"), true), (false, Some("a"), false), (true, Some("b"), false), (true, None, false)]
+    {
+        assert!(run(|| true, false, Some("a")));
+        assert_eq!(run(|| false, resume, commit), is_skipped);
+        assert_eq!(run(|| false, true, Some("a")), is_skipped);
+    }
+    fs::remove_dir_all(&records).expect("the records");
+}

@@ -1,0 +1,110 @@
+//! Records steps and test results, and prints them together at the end.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::run::run;
+
+static SUMMARY: Mutex<Summary> = Mutex::new(Summary::EMPTY);
+
+struct Summary {
+    steps: Vec<String>,
+    passed: u64,
+    failed: u64,
+    failures: Vec<String>,
+}
+
+impl Summary {
+    const EMPTY: Self = Self { steps: Vec::new(), passed: 0, failed: 0, failures: Vec::new() };
+
+    /// Reads a line of nextest or `cargo test`. nextest indents the output of a failed test.
+    fn read(&mut self, line: &str) {
+        let words: Vec<&str> = line.split([' ', ',', ';']).filter(|word| !word.is_empty()).collect();
+        let count =
+            |what| words.windows(2).find(|pair| pair[1] == what).and_then(|pair| pair[0].parse().ok());
+        match words[..] {
+            ["test", ..] if line.starts_with(' ') => {}
+            ["Summary", ..] | ["test", "result:", ..] => {
+                self.passed += count("passed").unwrap_or(0);
+                self.failed += count("failed").unwrap_or(0) + count("timed").unwrap_or(0);
+            }
+            ["FAIL" | "TIMEOUT" | "SIGABRT" | "SIGSEGV", .., name] | ["test", name, .., "FAILED"]
+                if !self.failures.iter().any(|known| known == name) =>
+            {
+                self.failures.push(name.into());
+            }
+            _ => {}
+        }
+    }
+}
+
+fn summary() -> MutexGuard<'static, Summary> {
+    SUMMARY.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs one step under a heading, and records how long it took.
+pub fn step(name: &str, work: impl FnOnce() -> bool) -> bool {
+    println!("== {name}");
+    #[expect(clippy::disallowed_methods, reason = "no simulation runs this")]
+    let began = std::time::Instant::now();
+    let done = work();
+    let (result, seconds) = (if done { "ok" } else { "FAILED" }, began.elapsed().as_secs());
+    println!("== {name}: {result} after {seconds} s");
+    summary().steps.push(format!("{result:8}{seconds:5} s  {name}"));
+    done
+}
+
+pub fn skip(name: &str, why: &str) {
+    summary().steps.push(format!("{:17}{name}: {why}", "skipped"));
+}
+
+/// Runs Rust tests, passing their output on and counting them.
+pub fn run_tests(mut command: Command) -> bool {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    command.stdout(writer.try_clone().expect("a descriptor")).stderr(writer).env("CARGO_TERM_COLOR", "never");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+                let line = String::from_utf8_lossy(&line);
+                println!("{line}");
+                summary().read(&line);
+            }
+        });
+        // Dropping the command closes the pipe.
+        run(&mut { command })
+    })
+}
+
+pub fn tests_run() -> u64 {
+    let summary = summary();
+    summary.passed + summary.failed
+}
+
+pub fn print(done: bool) {
+    let Summary { steps, passed, failed, failures } = &*summary();
+    if steps.len() < 2 {
+        return;
+    }
+    println!("\n== summary\n{}", steps.join("\n"));
+    failures.iter().for_each(|name| println!("failed test: {name}"));
+    if passed + failed > 0 {
+        println!("Rust: {passed} passed, {failed} failed");
+    }
+    println!("{}", if done { "PASSED" } else { "FAILED" });
+}
+
+#[test]
+fn results_of_both_runners_are_counted_once() {
+    let output = "test a::b ... FAILED
+test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured
+        FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d
+    test c::d ... FAILED
+    test result: FAILED. 0 passed; 1 failed; 0 ignored
+     Summary [   1.0s] 9 tests run: 7 passed (1 slow), 1 failed, 1 timed out, 4 skipped
+        FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d";
+    let mut summary = Summary::EMPTY;
+    output.lines().for_each(|line| summary.read(line));
+    assert_eq!((summary.passed, summary.failed), (10, 3));
+    assert_eq!(summary.failures, ["a::b", "c::d"]);
+}
