@@ -36,7 +36,7 @@ mod tests {
     use crate::random::SystemRandom;
 
     #[test]
-    fn waits_grow_up_to_the_bound() {
+    fn backoff_grows_up_to_its_maximum() {
         let mut backoff = Backoff::new();
         let first = backoff.wait(&SystemRandom);
         assert!(first >= FIRST / 2 && first <= FIRST, "{first:?}");

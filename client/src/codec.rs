@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn values_survive_the_way_there_and_back() {
+    fn values_round_trip() {
         let order = Order { id: 7, item: "book".into() };
         let body = Codec::<Order>::encode(&Protobuf, &order).expect("an order");
         assert_eq!(Codec::<Order>::decode(&Protobuf, body), Ok(order));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_meant_for_another_codec_is_not_accepted() {
+    fn rejects_content_meant_for_another_codec() {
         let json = |content_type| Codec::<String>::accepts(&Json, content_type);
         assert!(json("") && json("application/json; charset=utf-8") && json("application/cloudevents+JSON"));
         assert!(!json("application/protobuf") && !json("text/plain"));

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_read_in_every_usual_form() {
+    fn parses_common_endpoint_formats() {
         for (text, address) in [
             ("http://127.0.0.1:7400", "127.0.0.1:7400"),
             ("http://n1.example/", "n1.example:7400"),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_endpoint_is_refused() {
+    fn rejects_invalid_endpoints() {
         for text in ["", "http://", "n1:port", "n1:", "http://user@n1:7400", "n1:70000"] {
             assert!(matches!(Address::parse(text), Err(Error::Config(_))), "{text}");
         }

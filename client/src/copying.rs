@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_due_when_its_original_was() {
+    fn copied_message_keeps_its_delivery_time() {
         let meta = Meta {
             id: "i".into(),
             key: "k".into(),

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_token_in_the_file_is_used_soon() {
+    async fn token_file_changes_are_picked_up() {
         let dir = tempfile::TempDir::new().unwrap();
         let path = dir.path().join("token");
         let write = |text: &str| {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_said_by_default_and_no_secret_is_printed() {
+    async fn credentials_default_to_none_and_secrets_are_redacted() {
         assert_eq!(told(&mut Credentials::default()), None);
         let mut credentials =
             Credentials::new(Some(Given::Password("Aladdin".into(), "open sesame".into()))).unwrap();

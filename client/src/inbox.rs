@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn every_command_that_was_accepted_is_taken() {
+    async fn every_accepted_command_is_received() {
         for _ in 0..3000 {
             #[expect(clippy::disallowed_methods, reason = "it is closed at once")]
             let (commands, mut inbox) = tokio::sync::mpsc::unbounded_channel();

@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_any_length_are_read_back_as_they_were() {
+    fn messages_of_any_length_round_trip() {
         let mut encoder = Encoder::new("text/plain");
         let lengths = [0, 1, 100, 4000, 4090, 4096, 5000, 100, 20_000, 3000, 3000, 3000, 3000, 3000, 3000, 7];
         let given: Vec<_> = (0..)

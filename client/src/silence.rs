@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_leader_is_doubted_after_a_second_and_then_again_and_again() {
+    async fn silent_leader_is_rechecked_after_a_second_and_then_periodically() {
         let mut silence = Silence::new();
         let mut doubts = Vec::new();
         for at_ms in (100..=2000).step_by(100) {

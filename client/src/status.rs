@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn not_leader_names_the_leader() {
+    fn not_leader_error_includes_the_leader() {
         let verdict = judge(&status("NOT_LEADER", &[("leader_addr", "n2:7400"), ("leader_name", "n2")]));
         let Verdict::Elsewhere { leader: Some(leader), answer } = verdict else { panic!("{verdict:?}") };
         assert_eq!(leader.as_str(), "n2:7400");
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn certain_refusals_carry_what_to_do() {
+    fn definite_rejections_include_a_suggested_action() {
         let verdict = judge(&status("UNKNOWN_QUEUE", &[("action", "create it"), ("retry", "false")]));
         let Verdict::Certain(error) = verdict else { panic!("{verdict:?}") };
         assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_happened_is_told_from_what_did_not() {
+    fn unknown_outcomes_are_distinguished_from_definite_failures() {
         for (reason, applied) in [
             ("NO_QUORUM", false),
             ("UNKNOWN", true),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_server_is_not_retried_for_ever() {
+    fn non_quorate_server_is_not_retried_forever() {
         assert!(matches!(judge(&Status::unimplemented("no")), Verdict::Certain(Error::Protocol(_))));
     }
 }

@@ -163,7 +163,7 @@ mod tests {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[test]
-    fn a_context_survives_the_way_through_the_headers() {
+    fn trace_context_round_trips_through_headers() {
         let context = TraceContext { state: "vendor=1".into(), ..PARENT.parse().expect("a traceparent") };
         let mut meta = Message::new(()).header("tenant", "a").meta;
         context.put_into(&mut meta);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_traceparent_is_none() {
+    fn invalid_traceparent_is_ignored() {
         let later = "01-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-more";
         assert!(parse(later).is_some());
         for wrong in [

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_transactions_of_a_stream_are_counted_as_deeply_as_a_single_one() {
+    fn streamed_and_single_transactions_have_the_same_decode_limits() {
         let of = |count| {
             let publish = vec![v1::PublishTo { queue: String::new(), messages: vec![Bytes::new(); count] }];
             let transactions = vec![v1::TransactRequest { publish, ..v1::TransactRequest::default() }; 2];
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_within_the_limits_is_read() {
+    fn request_within_limits_is_decoded() {
         let largest = largest().encode_to_vec();
         assert!(decodes::<v1::TransactRequest>(&largest));
         assert!(count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX, "there is room for more");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_parts_are_refused_before_they_are_decoded() {
+    fn too_many_empty_fields_are_rejected_before_decoding() {
         let many = [0x3a, 0].repeat(4 << 20);
         assert!(!decodes::<v1::TransactRequest>(&many), "settles");
         let nested = |tag: u8, inner: &[u8]| {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_not_counted() {
+    fn responses_have_no_field_count_limit() {
         assert_eq!(<v1::ReceiveResponse as Parts>::MAX, usize::MAX);
         assert_eq!(<v1::TransactRequest as Parts>::MAX, REQUEST_PARTS_MAX);
         assert_eq!(<crate::peer::v1::AppendRequest as Parts>::MAX, usize::MAX);

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_is_read_off_the_path() {
+    fn node_is_identified_from_its_data_path() {
         let read = |path: &str| origin(std::path::Path::new(path));
         assert_eq!(read("/x/n2/3"), Some(Origin { node: 1, life: 3 }));
         assert_eq!(read("/x/n0/3"), None);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn work_takes_the_time_of_the_host_that_does_it() {
+    fn cpu_cost_is_charged_to_the_host_doing_the_work() {
         let points = Points::new(3, false, None, || 0, |_, _| {});
         points.touched(100_000, 0);
         assert_eq!(points.spend(), Duration::ZERO, "outside of all hosts");
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_known_by_host_and_component() {
+    fn memory_is_tracked_by_host_and_component() {
         let points = Points::new(3, false, None, || 0, |_, _| {});
         points.know_hosts(|| Some(4));
         assert_eq!((points.holds(Component::Waiting, 70), points.holds(Component::Waiting, 20)), (4, 4));
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn sites_are_odd_by_the_seed_and_calm_when_told() {
+    fn buggify_hooks_are_seeded_and_can_be_disabled() {
         let draw = |seed| {
             let points = Points::new(seed, true, None, || 0, |_, _| {});
             let of = |name| (0..200).filter(|_| points.buggify(name)).count();

@@ -89,7 +89,7 @@ mod tests {
     use super::Rng;
 
     #[test]
-    fn choices_follow_from_seed_and_stream() {
+    fn output_is_determined_by_seed_and_stream_name() {
         let draw = |seed, stream| {
             let mut rng = Rng::new(seed, stream);
             std::array::from_fn::<u64, 8, _>(|_| rng.next())
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_kept_and_reached() {
+    fn values_stay_in_range_and_reach_the_bounds() {
         let mut rng = Rng::new(7, "ranges");
         let drawn: Vec<u64> = (0..1000).map(|_| rng.between(3, 6)).collect();
         assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&3), Some(&6)));

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_judged_is_not_clean_and_what_was_found_is_said_first() {
+    fn unchecked_run_is_not_clean_and_violations_take_precedence() {
         let judged = |violations: &[Violation], shortfall: Option<&str>| {
             let mut summary = summary();
             summary.judge(violations, shortfall.map(str::to_owned));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_are_told_by_their_exit_codes_and_none_but_clean_is_success() {
+    fn verdicts_map_to_exit_codes_and_only_clean_is_zero() {
         use Verdict::{Clean, Crash, Liveness, Nondeterminism, Safety, Unjudged};
         for verdict in [Clean, Unjudged, Safety, Liveness, Crash, Nondeterminism] {
             assert_eq!(Verdict::from_exit_code(Some(verdict.exit_code().into())), verdict);

@@ -1,4 +1,4 @@
-//! P14: a cluster that is lost altogether comes back from a backup, and no number is given out twice (P4).
+//! Tests restoring a lost cluster from a backup without reusing positions or tokens (guarantees P4 and P14).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -47,7 +47,7 @@ fn numbers(cluster: &Cluster) -> [u64; 3] {
 }
 
 #[test]
-fn a_backup_under_load_has_all_that_was_acknowledged_and_numbers_only_grow() {
+fn backup_under_load_keeps_confirmed_writes_and_counters_stay_monotonic() {
     let mut cluster = Cluster::start(3, &[]);
     for name in ["left", "right", "fenced"] {
         cluster.quorate(&["queue", "create", name]).ok();
@@ -101,7 +101,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_and_numbers_only_grow() {
 }
 
 #[test]
-fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
+fn failed_backup_or_restore_never_looks_complete() {
     let mut cluster = Cluster::start(1, &[]);
     ballast(&cluster, 6);
     let (file, dir) = (cluster.path("backup"), dir_of(&cluster, 0));
@@ -142,7 +142,7 @@ fn a_backup_or_a_restore_that_fails_leaves_nothing_that_looks_whole() {
 }
 
 #[test]
-fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
+fn restore_replays_a_log_up_to_an_index_or_time() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let (file, former) = (cluster.path("backup"), cluster.path("former"));
@@ -178,7 +178,7 @@ fn a_restore_goes_on_with_a_log_up_to_an_entry_or_a_time() {
 
 #[test]
 #[ignore = "full tier: needs an S3 server"]
-fn leaders_back_up_to_s3_and_a_new_cluster_begins_with_that() {
+fn new_cluster_starts_from_a_scheduled_s3_backup() {
     let flags = ["--backup-to", "s3://backups/daily", "--backup-every", "3s", "--backup-keep", "2"];
     let (mut cluster, s3) = (Cluster::prepare(3, &flags), S3::start());
     (0..3).for_each(|index| cluster.node(index).set_env(s3.env()));
@@ -212,7 +212,7 @@ fn leaders_back_up_to_s3_and_a_new_cluster_begins_with_that() {
 }
 
 #[test]
-fn a_node_that_expects_a_backup_is_not_part_of_an_empty_cluster() {
+fn node_expecting_a_backup_does_not_join_an_empty_cluster() {
     let mut cluster = Cluster::prepare(2, &[]);
     cluster.node(1).set_env(vec![("QUORATE_RESTORE_FROM".into(), "monday.backup".into())]);
     cluster.node(0).start();

@@ -31,7 +31,7 @@ async fn with_numbers(client: &Client, order: DeliveryOrder, numbers: std::ops::
 
 /// Those at fault fail, and nobody with them. In an order nothing overtakes them.
 #[test]
-fn a_batch_that_fails_is_handled_one_at_a_time() {
+fn failed_batch_is_retried_one_message_at_a_time() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

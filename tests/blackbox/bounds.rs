@@ -1,4 +1,4 @@
-//! P12: a consumer that stops reading costs a bounded amount of memory, in its own process and in the node's.
+//! Tests that a consumer that stops reading uses bounded client and server memory (guarantee P12).
 
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -75,7 +75,7 @@ fn stands_still(what: &str, figure: impl Fn() -> u64) {
 }
 
 #[test]
-fn a_consumer_that_stops_reading_takes_a_bounded_amount_of_memory_on_both_sides() {
+fn stalled_consumer_uses_bounded_client_and_server_memory() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();
@@ -101,7 +101,7 @@ fn a_consumer_that_stops_reading_takes_a_bounded_amount_of_memory_on_both_sides(
 
 /// A client that asks for everything and never reads its connection.
 #[test]
-fn a_connection_that_is_not_read_takes_a_bounded_amount_of_memory_of_the_node() {
+fn unread_connection_uses_bounded_server_memory() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();

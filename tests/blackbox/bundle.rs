@@ -1,4 +1,4 @@
-//! `quorate debug bundle`, when it is needed most: without a leader.
+//! Tests `quorate debug bundle` on a cluster without a leader.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,7 +18,7 @@ fn files(path: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn a_bundle_has_every_member_that_answers_and_no_secret() {
+fn debug_bundle_covers_reachable_members_and_omits_secrets() {
     let collector = format!("http://ada:{SECRET}@127.0.0.1:1/?key={SECRET}");
     let mut cluster = Cluster::start(3, &["--otlp-endpoint", &collector]);
     cluster.quorate(&["queue", "create", "q"]).ok();

@@ -1,5 +1,5 @@
-//! Faults of processes, disks and the network, one after the other, under a load whose history is checked.
-//! Each kind comes once; the variable `CHAOS_ROUNDS` asks for more rounds.
+//! Injects each kind of process, disk and network fault under load, and checks the client history. Set
+//! `CHAOS_ROUNDS` for more than one round.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -48,7 +48,7 @@ fn suffer(cluster: &mut Cluster, load: Load, faults: &[Fault<'_>]) {
 
 #[test]
 #[ignore = "full tier: chaos, needs root"]
-fn processes_die_pause_and_move_and_disks_run_full() {
+fn guarantees_hold_under_process_and_disk_faults() {
     let (volumes, mut cluster) = ([192; 3].map(SmallVolume::mount), Cluster::prepare(3, &FLAGS));
     (0..3).for_each(|node| cluster.node(node).data_dir = volumes[node].path().join("data"));
     cluster.start_all();
@@ -93,7 +93,7 @@ fn processes_die_pause_and_move_and_disks_run_full() {
 
 #[test]
 #[ignore = "full tier: chaos, needs root"]
-fn links_are_cut_flap_lose_and_delay() {
+fn guarantees_hold_under_network_faults() {
     Network::around(|network| {
         let mut cluster = Cluster::prepare(3, &[]);
         for host in 0..3 {

@@ -1,5 +1,4 @@
-//! P12: what passes through leaves no trace: the files of a node follow what is in its queues, not what ever
-//! was.
+//! Tests that disk usage depends on the current backlog, not on past traffic (guarantee P12).
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

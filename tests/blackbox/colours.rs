@@ -1,4 +1,4 @@
-//! Colours are for terminals whose users want them, and for nobody else.
+//! Tests that output is coloured only on terminals with colour enabled.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ fn shown(endpoints: &str, args: &[&str], env: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn colours_are_only_on_terminals_that_take_them() {
+fn colours_are_used_only_on_supporting_terminals() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let endpoints = cluster.endpoints();
@@ -41,7 +41,7 @@ fn colours_are_only_on_terminals_that_take_them() {
 
 /// A watch moves the cursor, which is for the same terminals as colours.
 #[test]
-fn a_watch_without_colours_prints_frame_after_frame() {
+fn watch_without_colours_appends_each_refresh() {
     let cluster = Cluster::start(1, &[]);
     for env in [("NO_COLOR", "1"), ("TERM", "dumb")] {
         let args = ["cluster", "status", "--watch", "100ms"];

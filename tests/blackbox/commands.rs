@@ -1,4 +1,4 @@
-//! Every command as a user runs it: what it says to people, and the JSON keys that programs rely on.
+//! Tests the text and JSON output of CLI commands.
 
 use std::collections::BTreeSet;
 
@@ -215,7 +215,7 @@ fn receive_follow_ends_with_a_signal() {
 }
 
 #[test]
-fn peek_and_stat_tell_the_state_and_change_nothing() {
+fn peek_and_stat_are_accurate_and_read_only() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let empty = cluster.json(&["stat", "q"]);
@@ -367,7 +367,7 @@ fn serve_prints_where_its_settings_come_from() {
 }
 
 #[test]
-fn dev_runs_three_nodes_and_leaves_nothing_when_ephemeral() {
+fn ephemeral_dev_cluster_runs_three_nodes_and_cleans_up() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
     assert_eq!(dev.endpoints.split(',').count(), 3, "{}", dev.endpoints);
@@ -383,7 +383,7 @@ fn dev_runs_three_nodes_and_leaves_nothing_when_ephemeral() {
 
 /// Who asks for any ports gets them, however many ask at the same time; and the data is found under others.
 #[test]
-fn two_of_dev_at_once_choose_their_own_ports() {
+fn concurrent_dev_clusters_choose_distinct_ports() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let start = |dir: &str| {
         let args = ["dev", "--port-base", "0", "--data-dir", dir];
@@ -413,7 +413,7 @@ fn two_of_dev_at_once_choose_their_own_ports() {
 }
 
 #[test]
-fn dev_finds_its_data_again() {
+fn dev_cluster_keeps_data_across_restarts() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let data = scratch.path().join("data");
     let flags = ["--data-dir", data.to_str().expect("a path in UTF-8")];
@@ -428,7 +428,7 @@ fn dev_finds_its_data_again() {
 
 /// Messages grow older where nothing else happens, too.
 #[test]
-fn the_oldest_message_of_an_idle_queue_grows_older() {
+fn oldest_message_age_increases_on_an_idle_queue() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.stat("q", "oldest_age_ms"), 0, "there is none");

@@ -20,7 +20,7 @@ fn create(namespace: &str, key: &str) -> v1::TransactRequest {
 }
 
 #[test]
-fn each_transaction_gets_its_own_answer_also_through_a_follower() {
+fn each_transaction_gets_its_own_response_even_through_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let follower = format!("http://{}", cluster.nodes()[(cluster.leader() + 1) % 3].client_addr);
     runtime().block_on(async {
@@ -49,7 +49,7 @@ fn each_transaction_gets_its_own_answer_also_through_a_follower() {
 }
 
 #[test]
-fn bench_checks_versions_and_order_by_key_and_removes_its_keys() {
+fn bench_verifies_versions_and_key_order_and_cleans_up() {
     let cluster = Cluster::start(1, &[]);
     let line =
         "bench transact --seconds 1 --warmup 0 --producers 2 --consumers 2 --keys 50 --depth 8 --kv-keys";

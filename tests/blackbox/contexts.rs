@@ -1,4 +1,4 @@
-//! A command that writes one context leaves the others alone.
+//! Tests that updating one CLI connection context does not change the others.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,4 @@
-//! Data and programs of release `1b0962f`, which kept its log in LMDB.
+//! Tests compatibility with data and clients from commit `1b0962f`, which stored the log in LMDB.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,7 +51,7 @@ async fn start_back_then(node: &crate::harness::Node) -> Node {
 }
 
 #[test]
-fn every_message_keeps_its_state_and_the_original_is_untouched() {
+fn conversion_preserves_message_state_and_the_original_files() {
     for how in ["stopped", "killed"] {
         let mut cluster = Cluster::prepare(1, &[]);
         let old = unpack(how, cluster.dir());
@@ -79,7 +79,7 @@ fn every_message_keeps_its_state_and_the_original_is_untouched() {
 }
 
 #[test]
-fn old_data_is_named_as_such_and_never_converted_with_a_loss() {
+fn legacy_data_is_identified_and_lossy_conversion_is_refused() {
     let mut cluster = Cluster::prepare(3, &["--rejoin"]);
     let old = unpack("refused", cluster.dir());
     convert(&cluster, &["n1", "n1"], &[]).fails(1, &["1 of the 3 voters", "--allow-minority"]);
@@ -91,7 +91,7 @@ fn old_data_is_named_as_such_and_never_converted_with_a_loss() {
 }
 
 #[test]
-fn the_state_service_and_a_large_settle_are_served() {
+fn legacy_state_service_and_large_settle_requests_still_work() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
     cluster.quorate(&["queue", "create", "q"]).ok();

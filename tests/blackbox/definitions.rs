@@ -1,4 +1,4 @@
-//! `export` and `import`: the settings of a cluster live in a file.
+//! Tests `export` and `import` of a cluster's definitions.
 
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ fn shown(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
-fn what_was_exported_makes_the_same_cluster_and_then_changes_nothing() {
+fn import_recreates_exported_definitions_and_is_idempotent() {
     let mut cluster = Cluster::start(1, &[]);
     SETUP.iter().for_each(|line| drop(run(&cluster, line).ok()));
     let before = shown(&cluster);
@@ -60,7 +60,7 @@ fn what_was_exported_makes_the_same_cluster_and_then_changes_nothing() {
 }
 
 #[test]
-fn an_import_shows_its_changes_and_a_mistake_changes_nothing() {
+fn import_shows_its_changes_and_invalid_input_has_no_effect() {
     let cluster = Cluster::start(1, &[]);
     run(&cluster, "queue create q --ttl 1h --max-length 5").ok();
     run(&cluster, "queue create unnamed").ok();
@@ -85,7 +85,7 @@ fn an_import_shows_its_changes_and_a_mistake_changes_nothing() {
 }
 
 #[test]
-fn users_get_the_grants_of_the_file_and_nobody_is_locked_out() {
+fn import_applies_grants_without_locking_anyone_out() {
     let cluster = Cluster::start(1, &[]);
     let file = |permissions: &str| {
         format!("users: {{ shop: {{ grants: [{{ pattern: 'order*', permissions: [{permissions}] }}] }} }}")

@@ -1,4 +1,4 @@
-//! Data directories, addresses and lists that a node must not start with, and a disk that is full.
+//! Tests startup checks on data directories, addresses and bootstrap lists, and a full state database.
 
 use std::fs;
 use std::path::Path;
@@ -55,7 +55,7 @@ fn a_log_of_another_cluster_is_refused() {
 /// A whole directory of another cluster, under the right name: its node is no member, and does not become
 /// one.
 #[test]
-fn a_whole_directory_of_another_cluster_does_not_take_part() {
+fn node_with_another_clusters_directory_cannot_join() {
     let mut other = Cluster::start(3, &[]);
     let stolen = tempfile::tempdir().expect("a temporary directory");
     assert_eq!(other.node(2).stop(), 0);
@@ -114,7 +114,7 @@ fn a_newer_format_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_damaged_log_is_reported_and_not_cut_off() {
+fn corrupt_log_is_reported_instead_of_truncated() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     assert_eq!(cluster.node(0).stop(), 0);
@@ -136,7 +136,7 @@ fn a_damaged_log_is_reported_and_not_cut_off() {
 }
 
 #[test]
-fn two_processes_do_not_share_a_directory_and_ports_in_use_are_named() {
+fn directory_or_port_already_in_use_is_reported() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let dir = cluster.dir().to_owned();
@@ -159,7 +159,7 @@ fn two_processes_do_not_share_a_directory_and_ports_in_use_are_named() {
 }
 
 #[test]
-fn a_list_of_first_members_that_cannot_be_is_refused() {
+fn invalid_bootstrap_list_is_rejected() {
     let mut cluster = Cluster::prepare(1, &[]);
     let own = cluster.nodes()[0].peer_addr.clone();
     for (list, code, told) in [
@@ -180,13 +180,13 @@ fn a_list_of_first_members_that_cannot_be_is_refused() {
 
 /// `MDB_MAP_FULL` and its like: the publish is refused, the node lives, and goes on when there is room again.
 #[test]
-fn a_full_map_refuses_publishes_and_never_kills_the_node() {
+fn full_state_database_rejects_publishes_without_crashing() {
     fill_and_drain(&orders::file(20_000));
 }
 
 /// The same with bodies that take two pages of the state when the log can keep them no longer.
 #[test]
-fn a_full_map_of_larger_bodies_is_emptied_again() {
+fn state_database_full_of_large_bodies_can_be_drained() {
     fill_and_drain(&format!("{}\n", "b".repeat(4_100)).repeat(5_000));
 }
 

@@ -1,5 +1,5 @@
-//! Disks that vanish, run full or hang under a node: it says so, stays within its memory, ends when it is
-//! asked to, and goes on by itself when the disk does.
+//! Tests disks that vanish, fill up or hang. The node must report the problem, use bounded memory, stop on
+//! request and recover when the disk does.
 
 use std::fs;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn remove(dir: &std::path::Path) {
 /// P1, P8: nothing is acknowledged into files that nobody will find again; another leads within seconds, and
 /// the node comes back as a new member.
 #[test]
-fn a_node_whose_directory_is_removed_ends_with_a_code_of_its_own() {
+fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "before"]).ok();
@@ -38,7 +38,7 @@ fn a_node_whose_directory_is_removed_ends_with_a_code_of_its_own() {
 
 /// The same when another directory has taken its name.
 #[test]
-fn a_node_whose_directory_was_replaced_ends() {
+fn node_exits_when_its_directory_is_replaced() {
     let mut cluster = Cluster::start(1, &[]);
     let dir = cluster.nodes()[0].data_dir.clone();
     let aside = dir.with_extension("aside");
@@ -59,7 +59,7 @@ fn fail(cluster: &Cluster, reason: &str) -> String {
 /// goes on, and then they are not refused any more.
 #[test]
 #[ignore = "full tier: needs root"]
-fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
+fn small_disk_keeps_its_reserve_and_reuses_freed_space() {
     let volume = SmallVolume::mount(96);
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
@@ -97,7 +97,7 @@ fn a_small_disk_keeps_its_reserve_and_what_is_free_again_is_room() {
 /// all goes on when there is room.
 #[test]
 #[ignore = "full tier: needs root"]
-fn a_disk_that_others_have_filled_is_waited_for() {
+fn node_waits_for_space_on_an_externally_filled_disk() {
     let volume = SmallVolume::mount(160);
     let mut cluster = Cluster::prepare(3, &["--disk-reserve", "8MiB"]);
     for index in 0..3 {
@@ -126,7 +126,7 @@ fn a_disk_that_others_have_filled_is_waited_for() {
 
 #[test]
 #[ignore = "full tier: needs root"]
-fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
+fn log_in_memory_or_without_direct_io_works_and_is_reported() {
     let (volume, library) = (SmallVolume::mount(96), Stall::build());
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");
@@ -144,7 +144,7 @@ fn a_log_in_memory_or_without_direct_writes_works_and_says_so() {
 
 /// P12: what a disk does not take stays with whoever sends it.
 #[test]
-fn a_disk_that_hangs_under_load_costs_bounded_memory() {
+fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     let stall = Stall::build();
     let mut cluster = Cluster::prepare(3, &[]);
     for index in 0..3 {
@@ -184,7 +184,7 @@ fn a_disk_that_hangs_under_load_costs_bounded_memory() {
 
 /// P14: SIGTERM ends a node in bounded time, whatever its disk does.
 #[test]
-fn a_node_on_a_disk_that_hangs_ends_when_it_is_asked_to() {
+fn node_with_a_hung_disk_can_be_stopped() {
     let stall = Stall::build();
     let mut cluster = Cluster::prepare(1, &[]);
     let env = stall.env("n1");
@@ -208,7 +208,7 @@ fn a_node_on_a_disk_that_hangs_ends_when_it_is_asked_to() {
 }
 
 #[test]
-fn a_node_that_waits_for_the_others_ends_when_it_is_asked_to() {
+fn node_waiting_for_peers_can_be_stopped() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.node(0).start();
     until("the wait", s(20), || {
@@ -219,7 +219,7 @@ fn a_node_that_waits_for_the_others_ends_when_it_is_asked_to() {
 
 /// P14: creating is covered by the quota, so that what was created can be deleted again.
 #[test]
-fn queues_with_large_filters_do_not_wedge_a_small_map() {
+fn large_filters_do_not_wedge_a_small_state_database() {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "16MiB", "--log-bytes-max", "1MiB"]);
     let client = cluster.client(s(20));
     let runtime = crate::harness::runtime();
@@ -260,7 +260,7 @@ fn queues_with_large_filters_do_not_wedge_a_small_map() {
 
 /// Nonsense is refused at the start, with the flag.
 #[test]
-fn sizes_that_cannot_work_are_refused_with_their_flag() {
+fn invalid_size_error_names_the_flag() {
     let mut cluster = Cluster::prepare(1, &[]);
     let flags = cluster.nodes()[0].flags().to_owned();
     for (flag, value, told) in [

@@ -1,5 +1,4 @@
-//! No command of the README or of a page stands there untried: each is run by a test, here or where it
-//! belongs.
+//! Checks that every command in the README and the docs is covered by a test.
 
 use std::fs;
 use std::path::Path;
@@ -69,7 +68,7 @@ fn names() -> Vec<String> {
 }
 
 #[test]
-fn every_command_of_every_page_is_run_by_something() {
+fn every_documented_command_has_a_test() {
     let mut untried = Vec::new();
     for name in names().iter().filter(|name| !WHOLE.contains(&name.as_str())) {
         for block in fenced(&page(name)).into_iter().filter(|block| block.language == "sh") {
@@ -89,7 +88,7 @@ fn every_command_of_every_page_is_run_by_something() {
 
 /// What the runbooks say to type is understood, whatever the cluster then says to it.
 #[test]
-fn the_commands_of_the_runbooks_are_understood() {
+fn runbook_commands_parse() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let entries = fs::read_dir(root().join("docs/operations/runbooks")).expect("the runbooks");
@@ -201,7 +200,7 @@ fn limits_of_commands() -> Vec<String> {
 
 /// The limits of the page are those of the machine, and of the codec.
 #[test]
-fn the_limits_of_the_protocol_are_true() {
+fn documented_protocol_limits_match_the_code() {
     use quorate_machine::limits as l;
     let rows: Vec<String> = limits_of_messages().into_iter().chain(limits_of_commands()).collect();
     assert_eq!(l::PRODUCER_NAME_BYTES_MAX, l::CONSUMER_LABEL_BYTES_MAX, "one row says both");
@@ -212,7 +211,7 @@ fn the_limits_of_the_protocol_are_true() {
 
 /// Files appear where the page says, and errors read as it says.
 #[test]
-fn the_page_of_the_command_line_is_true() {
+fn cli_docs_match_the_binary() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let text = page("docs/cli.md");
@@ -244,7 +243,7 @@ fn the_page_of_the_command_line_is_true() {
 
 /// The hosts are this one, with ports that are free, and each node has its own directory.
 #[test]
-fn the_commands_of_the_page_of_members_work() {
+fn documented_membership_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let bin = bin(scratch.path());
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());

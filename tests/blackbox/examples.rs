@@ -1,4 +1,4 @@
-//! The programs of `client/examples/` do what their own first lines say, again and again on one cluster.
+//! Checks that each program in `client/examples/` prints its documented output on repeated runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,7 +77,7 @@ impl Example {
 }
 
 #[test]
-fn examples_are_short_and_say_what_they_print() {
+fn examples_are_short_and_document_their_output() {
     let broken: Vec<String> = all()
         .iter()
         .filter(|example| example.source.lines().count() >= LINES_MAX || example.prints().is_none())
@@ -118,13 +118,13 @@ fn run_twice(examples: &[Example], args: &[&str]) {
 }
 
 #[test]
-fn examples_print_what_they_say_every_time() {
+fn examples_print_their_documented_output_on_every_run() {
     run_twice(&all().into_iter().filter(|example| example.name != OUTBOX).collect::<Vec<_>>(), &[]);
 }
 
 #[test]
 #[ignore = "full tier: needs PostgreSQL"]
-fn the_outbox_example_prints_what_it_says_every_time() {
+fn outbox_example_prints_its_documented_output_on_every_run() {
     let database = Postgres::start();
     let outbox = all().into_iter().find(|example| example.name == OUTBOX).expect("the example");
     run_twice(&[outbox], &[&database.address()]);
@@ -134,7 +134,7 @@ fn the_outbox_example_prints_what_it_says_every_time() {
 /// P4, in the user's own database: the row has the write of who held the lease, and not the later one of who
 /// had lost it.
 #[test]
-fn a_late_write_finds_the_row_fenced() {
+fn fencing_token_rejects_a_late_database_write() {
     let program = built("fencing");
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let file = scratch.path().join("accounts.db");

@@ -1,4 +1,4 @@
-//! Exchanges, queue options and wide queue names, without AMQP.
+//! Tests exchanges, queue options and queue names with special characters, without AMQP.
 
 use bytes::Bytes;
 use quorate_client::{
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, runtime, s, until};
 const WIDE: &str = r#"it's a/b,c:"é"\ $x"#;
 
 #[test]
-fn a_wide_name_stays_whole_in_leases_metrics_advice_and_history() {
+fn special_characters_in_queue_names_survive_in_leases_metrics_hints_and_history() {
     let cluster = Cluster::start(1, &[]);
     // Its name is a part of the wide one.
     cluster.quorate(&["queue", "create", "it's a/b"]).ok();
@@ -67,7 +67,7 @@ async fn publish(client: &Client, exchange: &str, key: &str) -> Result<(), Error
 }
 
 #[test]
-fn no_route_leads_around_a_grant() {
+fn routing_cannot_bypass_permissions() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
         let mut client = cluster.client(s(30));

@@ -1,4 +1,4 @@
-//! A leader goes away, dead or silent: how soon the next one is there, and what must not change with it.
+//! Tests that a crashed or unresponsive leader is replaced without losing state.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ fn a_dead_leader_and_a_silent_one_are_replaced() {
 
 /// P7: a leader that was deposed while it was silent does not answer from what it knew.
 #[test]
-fn a_deposed_leader_gives_no_stale_figures() {
+fn a_deposed_leader_serves_no_stale_stats() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     for round in 1..=3 {
@@ -51,7 +51,7 @@ fn a_deposed_leader_gives_no_stale_figures() {
 
 /// P4: who holds a lease holds it beyond the leader's death, under the same token.
 #[test]
-fn leases_outlive_the_leader() {
+fn message_leases_survive_failover() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
     cluster.command(&["publish", "q", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
@@ -78,7 +78,7 @@ fn leases_outlive_the_leader() {
 
 /// P1: an acknowledgement of a consumer is as durable as a receipt.
 #[test]
-fn settles_hold_when_all_processes_are_killed_at_once() {
+fn settlements_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
     let text: String = (1..=2_000).map(|number| format!("message {number}\n")).collect();
@@ -97,7 +97,7 @@ fn settles_hold_when_all_processes_are_killed_at_once() {
 
 /// P5: publishing goes on through a death without a gap, a copy or an error that the program would see.
 #[test]
-fn a_program_that_publishes_sees_no_error_when_leaders_die() {
+fn producer_sees_no_error_during_failovers() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));

@@ -1,4 +1,4 @@
-//! `docs/features.md` does what it says: its commands run as written, and print what stands below them.
+//! Runs the commands in `docs/features.md` and checks their documented output.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::harness::root;
 const PAGE: &str = "docs/features.md";
 
 #[test]
-fn every_feature_shows_what_the_page_says() {
+fn feature_examples_print_their_documented_output() {
     let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
     let blocks = blocks(&page);
     assert!(blocks.len() >= 10 && blocks.iter().all(|block| !block.prints.is_empty()), "blocks that print");
@@ -22,7 +22,7 @@ fn every_feature_shows_what_the_page_says() {
 
 /// What a row of the table names is there: a command of a block, or a test.
 #[test]
-fn every_row_of_the_table_names_what_is_run() {
+fn feature_table_references_existing_commands_and_tests() {
     let page = fs::read_to_string(root().join(PAGE)).expect(PAGE);
     let commands: Vec<String> = blocks(&page)
         .iter()

@@ -1,4 +1,4 @@
-//! Registering credentials reports its true outcome although the answer is lost.
+//! Tests that creating credentials reports the correct outcome even if the response is lost.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,5 @@
-//! A client in another language: `tests/foreign` is a Python program that needs `docs/protocol.md` and the
-//! `.proto` files and nothing else. Here it runs against a cluster whose leader dies or goes silent
-//! meanwhile, and what it says is held against what is in the queues.
+//! Runs `tests/foreign`, a Python client based only on `docs/protocol.md` and the `.proto` files, while the
+//! leader crashes or hangs. Its results are compared with the queues' contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -77,13 +76,13 @@ fn receipts(told: &Value) -> BTreeMap<u64, (u64, bool)> {
 
 #[test]
 #[ignore = "full tier: downloads gRPC for Python"]
-fn a_python_client_made_from_the_proto_files_loses_nothing_and_does_nothing_twice_when_the_leader_dies() {
+fn generated_python_client_has_no_loss_or_duplicates_on_failover() {
     run_while(|cluster, leader| cluster.kill(leader));
 }
 
 #[test]
 #[ignore = "full tier: downloads gRPC for Python"]
-fn a_python_client_made_from_the_proto_files_leaves_a_leader_that_goes_silent() {
+fn generated_python_client_abandons_a_silent_leader() {
     run_while(|cluster, leader| cluster.node(leader).freeze());
 }
 
@@ -212,7 +211,7 @@ fn texts(dir: &str, end: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_page_of_the_protocol_names_every_reason_that_the_client_knows() {
+fn protocol_docs_list_every_client_error_reason() {
     let page = page();
     let list = fs::read_to_string(root().join("client/src/error.rs")).expect("the client's reasons");
     let (_, list) = list.split_once("\nreasons! {").expect("the list of reasons");
@@ -224,7 +223,7 @@ fn the_page_of_the_protocol_names_every_reason_that_the_client_knows() {
 }
 
 #[test]
-fn the_page_of_the_protocol_names_every_call() {
+fn protocol_docs_list_every_rpc() {
     let page = page();
     let (mut service, mut calls, mut missing) = (String::new(), 0, Vec::new());
     for text in texts("proto/proto/quorate/v1", ".proto") {

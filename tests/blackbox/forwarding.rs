@@ -120,7 +120,7 @@ fn a_forwarded_stream_ends_with_a_reason_when_the_leader_dies_or_hangs() {
 }
 
 #[test]
-fn the_leader_notices_when_a_forwarded_client_goes() {
+fn leader_notices_when_a_forwarded_client_disconnects() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "hello"]).ok();

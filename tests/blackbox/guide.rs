@@ -1,5 +1,5 @@
-//! `docs/guide.md` does what it says: its commands run as written, its Rust is that of examples, its manifest
-//! names what they are built with. So do the recipes, and the pages for those who know another broker.
+//! Checks the guide, recipes and migration pages: their commands must run, and their Rust snippets and
+//! manifest must match the examples.
 
 use std::fs;
 
@@ -35,7 +35,7 @@ fn the_guide_runs_as_written() {
 
 /// One after the other, as somebody reads them who leaves the cluster running.
 #[test]
-fn the_other_pages_run_as_written() {
+fn recipes_and_migration_guides_run_as_written() {
     let pages = OTHERS.map(|name| (name, blocks(&read(name))));
     for (name, blocks) in &pages {
         assert!(blocks.len() >= 3, "{name}: {} blocks of commands", blocks.len());
@@ -68,7 +68,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_rust_of_the_pages_is_that_of_the_examples() {
+fn rust_snippets_in_the_docs_match_the_examples() {
     let of_testing = "node/testing/tests/suite/reservation.rs";
     let source = fs::read_to_string(root().join(of_testing)).expect(of_testing);
     let mut examples = all();
@@ -96,7 +96,7 @@ fn the_rust_of_the_pages_is_that_of_the_examples() {
 
 /// A block of another kind would be looked at by nobody.
 #[test]
-fn every_block_of_the_pages_is_of_a_kind_that_is_checked() {
+fn every_code_block_in_the_docs_has_a_checked_language() {
     let kinds = ["rust", "sh", "text", "toml"];
     for name in OTHERS.into_iter().chain([PAGE]) {
         let strange: Vec<usize> = fenced(&read(name))
@@ -109,7 +109,7 @@ fn every_block_of_the_pages_is_of_a_kind_that_is_checked() {
 }
 
 #[test]
-fn the_manifest_of_the_guide_names_what_the_examples_are_built_with() {
+fn guide_manifest_matches_the_example_dependencies() {
     let text = fs::read_to_string(root().join("Cargo.toml")).expect("the root's Cargo.toml");
     let ours: toml::Table = text.parse().expect("a manifest");
     let ours = &ours["workspace"]["dependencies"];

@@ -22,7 +22,7 @@ async fn settle_for_ever(client: Client, settled: Arc<AtomicU64>) {
 }
 
 #[test]
-fn settles_in_flight_are_answered_when_a_node_hands_over() {
+fn in_flight_settlements_complete_during_leadership_transfer() {
     let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let (runtime, settled, mut consumers) = (runtime(), Arc::new(AtomicU64::new(0)), JoinSet::new());

@@ -1,12 +1,12 @@
-//! Help: every verb has examples, and every example of every page runs as it stands there.
+//! Checks that every subcommand's help has examples, and runs them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 
+use crate::fixture;
 use crate::harness::{Cluster, Command, Page, QUORATE, Running, pages, ports, runtime, s, until};
-use crate::scene;
 
 /// What fits on the narrowest terminal that people use.
 const WIDTH: usize = 80;
@@ -34,7 +34,7 @@ const ASKS_ALL: [&str; 5] = [
 ];
 
 #[test]
-fn every_page_has_examples_and_its_own_options_first() {
+fn every_help_page_has_examples_and_lists_its_own_options_first() {
     for page in pages() {
         let (name, examples) = (page.name(), page.examples());
         assert!((2..=4).contains(&examples.len()), "{name}: 2 to 4 examples, and not {examples:?}");
@@ -66,7 +66,7 @@ fn every_page_has_examples_and_its_own_options_first() {
 /// The examples are about the scene; those of a page find it as nobody has touched it.
 #[test]
 #[ignore = "full tier: slow"]
-fn every_example_of_every_page_runs() {
+fn every_help_example_runs() {
     let mut pages = pages();
     // Versions count from 1 in a new cluster, which one example shows; and a member that is removed is gone.
     let turn = |page: &Page| match page.name().as_str() {
@@ -136,17 +136,17 @@ impl Stage {
         let empty = page.examples().iter().any(|example| example.starts_with("quorate queue create"));
         let held = runtime.block_on(async {
             if empty {
-                scene::clear(&client).await;
+                fixture::clear(&client).await;
                 return None;
             }
-            scene::set(&client).await;
+            fixture::set(&client).await;
             match page.name().as_str() {
-                "quorate transact" => Some(scene::hold(&client).await),
+                "quorate transact" => Some(fixture::hold(&client).await),
                 _ => None,
             }
         });
         if page.name().starts_with("quorate namespace") {
-            runtime.block_on(scene::namespaces(&client, &page.examples().concat()));
+            runtime.block_on(fixture::namespaces(&client, &page.examples().concat()));
         }
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
@@ -156,7 +156,11 @@ impl Stage {
             crate::convert::unpack("stopped", &self.dir);
         }
         if is_about_users(&page.name()) {
-            runtime.block_on(scene::people(&self.cluster.endpoints(), &self.dir, &page.examples().concat()));
+            runtime.block_on(fixture::people(
+                &self.cluster.endpoints(),
+                &self.dir,
+                &page.examples().concat(),
+            ));
         }
         let failed = |example: &String| self.example(example).err();
         let wrong =

@@ -1,5 +1,4 @@
-//! P12, P8: what a client costs that means no good, or is broken: requests that are never finished,
-//! connections that say nothing.
+//! Tests that unfinished requests and silent connections cannot exhaust a node (guarantees P8 and P12).
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -40,7 +39,7 @@ pub async fn half_send(mut channel: Channel, length: usize) -> String {
 }
 
 #[test]
-fn half_sent_requests_take_a_bounded_amount_of_memory_and_hold_up_nobody() {
+fn partial_requests_use_bounded_memory_and_do_not_block_others() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let node = cluster.nodes()[0].pid();
@@ -81,7 +80,7 @@ fn half_sent_requests_take_a_bounded_amount_of_memory_and_hold_up_nobody() {
 }
 
 #[test]
-fn connections_that_say_nothing_keep_nobody_out_and_are_closed() {
+fn silent_connections_are_closed_and_do_not_lock_out_clients() {
     let cluster = Cluster::start(3, &["--client-connections-max", "40"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let leader = cluster.leader();

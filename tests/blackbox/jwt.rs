@@ -1,4 +1,4 @@
-//! A token that another service signs stands for the user that it names.
+//! Tests authentication with JWTs from an external issuer.
 
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -40,7 +40,7 @@ async fn tell(listener: tokio::net::TcpListener, acceptor: Acceptor, text: Arc<M
 }
 
 #[test]
-fn keys_come_from_the_address_of_the_issuer_and_so_do_new_ones() {
+fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
     let mut cluster = Cluster::prepare(1, &["--jwt-issuer", "sso", "--jwt-audience", "quorate"]);
     let dir = cluster.dir().join("web");
     let dir_name = dir.to_str().expect("a path in UTF-8");
@@ -88,7 +88,7 @@ fn keys_come_from_the_address_of_the_issuer_and_so_do_new_ones() {
 }
 
 #[test]
-fn a_signed_token_is_the_user_that_it_names() {
+fn jwt_authenticates_the_user_that_it_names() {
     let (pair, keys) = keys("a");
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("keys.json");

@@ -1,4 +1,4 @@
-//! Who leads when somebody asks for it, and what a node says of its health meanwhile.
+//! Tests leadership transfer, draining, rolling restarts and health probes.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -20,7 +20,7 @@ fn until_ready(cluster: &Cluster, index: usize) {
 }
 
 #[test]
-fn leadership_goes_to_whom_it_is_given() {
+fn leadership_transfers_to_the_requested_node() {
     let cluster = Cluster::start(3, &[]);
     let name = |index: usize| cluster.nodes()[index].name.clone();
     let to = name(cluster.follower());
@@ -67,7 +67,7 @@ fn a_drained_node_does_not_lead_as_long_as_another_can() {
 
 /// A node that hears nobody is not ready within a few election timeouts, and is alive all the time.
 #[test]
-fn a_node_without_a_majority_is_not_ready_and_alive() {
+fn node_without_a_majority_is_live_but_not_ready() {
     let mut cluster = Cluster::start(3, &[]);
     let left = cluster.leader();
     cluster.quorate(&["health"]).ok();
@@ -99,7 +99,7 @@ fn a_node_without_a_majority_is_not_ready_and_alive() {
 /// One node after the other is stopped and started, each when the one before is ready, as a rolling update
 /// does: who publishes meanwhile sees no error. The simulator's `failover` drill bounds the pause.
 #[test]
-fn a_rolling_restart_costs_no_error() {
+fn rolling_restart_causes_no_client_errors() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));
@@ -127,7 +127,7 @@ fn a_rolling_restart_costs_no_error() {
 /// All pods of a set have the same settings: whoever is not among the first members joins them. Before their
 /// pods go, the highest ones leave.
 #[test]
-fn pods_join_by_their_common_settings_and_leave_by_their_numbers() {
+fn pods_join_with_shared_settings_and_are_removed_by_ordinal() {
     let mut cluster = Cluster::prepare(0, &[]);
     let pods: Vec<usize> = (0..5).map(|pod| cluster.add(&format!("set-{pod}"))).collect();
     let first: Vec<String> =
@@ -158,7 +158,7 @@ fn pods_join_by_their_common_settings_and_leave_by_their_numbers() {
 
 /// SIGHUP reads the levels of the log again.
 #[test]
-fn the_levels_of_the_log_change_while_a_node_runs() {
+fn log_level_can_change_at_runtime() {
     let mut cluster = Cluster::prepare(1, &[]);
     let file = cluster.file("quorate.toml", "log = \"error\"\nlog-format = \"json\"\n");
     let flags = [cluster.nodes()[0].flags(), &["--config".into(), file]].concat();

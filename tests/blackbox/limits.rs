@@ -1,4 +1,4 @@
-//! P8, P12: what one request may cost, and what is refused costs nothing that stays.
+//! Tests per-request limits, and that rejected requests use no log space (guarantees P8 and P12).
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -55,7 +55,7 @@ fn anonymous(pid: u32) -> u64 {
 /// A full queue and a producer that sends on regardless, always with a gap behind what was refused: 10,000
 /// messages of 3 KiB, 30 MB.
 #[test]
-fn what_is_refused_beforehand_costs_no_log() {
+fn requests_rejected_by_precheck_do_not_grow_the_log() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q", "--max-length", "1"]).ok();
     cluster.quorate(&["publish", "q", "it is full"]).ok();
@@ -130,7 +130,7 @@ struct Empty {
 
 /// 17 MiB of empty settles would be half a GiB, on each node.
 #[test]
-fn a_request_of_empty_parts_is_refused_before_it_is_decoded() {
+fn request_with_too_many_empty_fields_is_rejected_before_decoding() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let address = cluster.nodes()[leader].client_addr.clone();
@@ -164,7 +164,7 @@ fn a_request_of_empty_parts_is_refused_before_it_is_decoded() {
 
 /// Names of any length are refused at once, by every node, and no more than the beginning of them comes back.
 #[test]
-fn what_is_unlawful_never_reaches_the_log() {
+fn invalid_requests_never_reach_the_log() {
     let cluster = Cluster::start(3, &[]);
     let last = cluster.replica(cluster.leader()).last;
     runtime().block_on(async {
@@ -214,7 +214,7 @@ async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
 
 /// An entry that no follower can take ends its leader loudly; the others go on without it.
 #[test]
-fn an_entry_that_peers_cannot_take_ends_its_leader() {
+fn leader_exits_on_an_entry_that_peers_cannot_accept() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(async {

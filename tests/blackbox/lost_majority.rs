@@ -1,4 +1,4 @@
-//! Most members are lost for good, and one that is left goes on.
+//! Tests recovery from one surviving node after the majority is permanently lost.
 
 use bytes::Bytes;
 use quorate_client::Error;
@@ -8,7 +8,7 @@ use crate::harness::{Cluster, runtime, s, until};
 
 /// P14: it has a command, says what it cost, and the cluster gets new members.
 #[test]
-fn what_is_left_of_a_cluster_goes_on_and_gets_new_members() {
+fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
@@ -55,7 +55,7 @@ fn what_is_left_of_a_cluster_goes_on_and_gets_new_members() {
 
 /// P14: whoever published what is lost is not left in the belief that it is there.
 #[test]
-fn a_producer_learns_that_messages_with_receipts_are_lost() {
+fn producer_is_notified_when_confirmed_messages_are_lost() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(30));

@@ -1,4 +1,4 @@
-//! Members that come and go while the cluster works.
+//! Tests adding and removing members of a running cluster.
 
 use crate::harness::{Cluster, Node, s, until};
 
@@ -18,7 +18,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
 
 /// P8 and rule 6: ids are given out once; a node that was removed is told, and nothing is lost on the way.
 #[test]
-fn a_node_joins_the_leader_is_removed_and_comes_back_under_a_new_id() {
+fn node_joins_and_removed_leader_rejoins_with_a_new_id() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
@@ -75,7 +75,7 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
 
 /// A name belongs to one node: whoever else comes with it is refused while that one is there.
 #[test]
-fn a_second_node_of_a_name_is_refused() {
+fn duplicate_node_name_is_rejected() {
     let cluster = Cluster::start(3, &[]);
     let dir = cluster.dir().join("elsewhere");
     std::fs::create_dir(&dir).expect("a directory");
@@ -95,7 +95,7 @@ fn a_second_node_of_a_name_is_refused() {
 /// A pod that is to go starts its container again, and that must not come back. A pod that was created
 /// afterwards is wanted, whatever its volume has.
 #[test]
-fn a_removed_member_comes_back_only_in_another_pod() {
+fn removed_member_rejoins_only_from_a_new_pod() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let fourth = cluster.add("n4");

@@ -1,4 +1,4 @@
-//! `/metrics`: what a node tells Prometheus.
+//! Tests the Prometheus `/metrics` endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,7 +28,7 @@ fn described(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_page_of_every_node_has_the_metrics_of_the_documentation() {
+fn every_node_exports_the_documented_metrics() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "orders", "--max-length", "3", "--max-bytes", "1MiB"]).ok();
     cluster.command(&["publish", "orders", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
@@ -71,7 +71,7 @@ fn the_page_of_every_node_has_the_metrics_of_the_documentation() {
 }
 
 #[test]
-fn a_member_that_does_not_answer_shows_at_the_leader() {
+fn leader_metrics_show_an_unresponsive_member() {
     let mut cluster = Cluster::start(3, &[]);
     let (leader, dead) = (cluster.leader(), cluster.follower());
     let of = format!(r#"{{shard="0",member="{}",role="voter"}}"#, cluster.nodes()[dead].name);
@@ -101,7 +101,7 @@ fn elections_and_changes_of_the_leader_are_counted() {
 
 /// Whoever has many queues does not pay for the series of all.
 #[test]
-fn the_longest_subscriptions_have_series() {
+fn subscriptions_with_the_largest_backlogs_get_metric_series() {
     let cluster = Cluster::start(1, &["--metrics-subscriptions-max", "2"]);
     for (queue, length) in [("one", 1), ("three", 3), ("none", 0), ("two", 2)] {
         cluster.quorate(&["queue", "create", queue, "--max-length", "9"]).ok();
@@ -120,7 +120,7 @@ fn the_longest_subscriptions_have_series() {
 
 /// Once there are users, strangers see how the node is, and no queue.
 #[test]
-fn queues_show_to_who_may_see_them() {
+fn queue_metrics_respect_permissions() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "secret"]).ok();
     cluster.quorate(&["queue", "create", "open"]).ok();

@@ -1,4 +1,4 @@
-//! Namespaces: apart from each other, within their quotas, and seen by whom they concern.
+//! Tests namespace isolation, quotas and visibility.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ async fn create(client: &Client, queue: &str) -> Result<(), Error> {
 }
 
 #[test]
-fn a_namespace_is_apart_and_has_no_more_than_its_quotas() {
+fn namespace_is_isolated_and_limited_by_quotas() {
     let cluster = Cluster::start(3, &[]);
     runtime().block_on(async {
         let client = cluster.client(s(30));
@@ -72,7 +72,7 @@ fn a_namespace_is_apart_and_has_no_more_than_its_quotas() {
 }
 
 #[test]
-fn who_may_work_in_one_namespace_sees_no_other() {
+fn user_of_one_namespace_cannot_see_others() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
         let client = cluster.client(s(30));
@@ -113,7 +113,7 @@ fn who_may_work_in_one_namespace_sees_no_other() {
 
 /// A user who asks for more than it may waits, and others do not.
 #[test]
-fn a_user_has_its_share_of_a_node() {
+fn per_user_rate_and_connection_limits_are_enforced() {
     let cluster = Cluster::start(1, &["--user-requests-per-second", "50", "--user-connections-max", "1"]);
     runtime().block_on(async {
         let users = cluster.client(s(30)).users();

@@ -171,7 +171,7 @@ const SHORT: &[&str] = &["--seconds", "2"];
 /// Publishes as fast as it goes, with and without each. For a quiet machine.
 #[test]
 #[ignore = "measures"]
-fn how_much_who_means_no_good_slows_a_full_node() {
+fn how_much_a_hostile_client_slows_a_loaded_node() {
     let pair = |deed| {
         let cluster = cluster();
         rate_beside(&cluster, deed, SHORT) / rate(&cluster, SHORT)

@@ -1,4 +1,4 @@
-//! The pages of `docs/operations/`, as they are written; and a node under systemd.
+//! Tests the procedures in `docs/operations/` and the systemd integration.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Command, S3, s};
 
 #[test]
 #[ignore = "full tier: needs an S3 server"]
-fn the_commands_and_files_of_the_pages_work() {
+fn commands_and_files_in_the_operations_docs_work() {
     let (mut cluster, s3) = (Cluster::start(3, &[]), S3::start());
     cluster.quorate(&["queue", "create", "orders"]).ok();
     cluster.quorate(&["publish", "orders", "one"]).ok();
@@ -45,7 +45,7 @@ fn the_commands_and_files_of_the_pages_work() {
 }
 
 #[test]
-fn systemd_hears_that_a_node_is_ready_alive_and_stopping() {
+fn systemd_gets_ready_watchdog_and_stopping_notifications() {
     let mut cluster = Cluster::prepare(1, &[]);
     let path = cluster.path("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");

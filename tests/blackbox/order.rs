@@ -1,4 +1,4 @@
-//! Nothing lost, nothing doubled, nothing reordered, while leaders, consumers and whole clusters are killed.
+//! Tests for message loss, duplication and reordering while leaders, consumers or all nodes are killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,7 @@ const KILLS: u64 = 3;
 
 /// P1, P2, P5: what goes in through three leaders' deaths comes out byte for byte.
 #[test]
-fn a_file_survives_three_dead_leaders_byte_for_byte() {
+fn published_file_is_intact_after_three_failovers() {
     let mut cluster = Cluster::start(3, &[]);
     let text = orders::file(orders::COUNT);
     let input = cluster.file("orders.jsonl", &text);
@@ -87,7 +87,7 @@ fn first_acknowledgements_keep_the_order_when_a_consumer_dies() {
 
 /// P1, P2: all processes killed at once; whatever had a receipt is there, where the receipt says.
 #[test]
-fn receipts_hold_when_all_processes_are_killed_at_once() {
+fn confirmed_publishes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let mut stored = 0;

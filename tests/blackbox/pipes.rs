@@ -1,4 +1,4 @@
-//! Messages from files and pipes, and from one queue into another.
+//! Tests publishing from files and pipes, and copying between queues.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ fn said(cluster: &Cluster, queue: &str, subscription: &str) -> Vec<Value> {
 }
 
 #[test]
-fn what_one_queue_prints_another_takes() {
+fn output_of_one_queue_can_be_piped_into_another() {
     let cluster = Cluster::start(1, &[]);
     for queue in ["from", "to", "third"] {
         cluster.quorate(&["queue", "create", queue, "--priorities"]).ok();
@@ -72,7 +72,7 @@ fn what_one_queue_prints_another_takes() {
 
 /// What is behind a line that is no message is not stored, whether it was read or not.
 #[test]
-fn nothing_overtakes_a_line_that_is_refused() {
+fn publish_stops_at_a_rejected_line() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let good: String = (1..=300).map(|number| format!("{{\"body\":\"{number}\"}}\n")).collect();
@@ -104,7 +104,7 @@ fn nothing_overtakes_a_line_that_is_refused() {
 }
 
 #[test]
-fn a_log_is_read_by_times_positions_keys_and_ids() {
+fn stored_messages_can_be_read_by_time_position_key_and_id() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--retain", "count:100"]).ok();
     for (body, key) in [("a", "k"), ("b", ""), ("c", "k"), ("d", ""), ("e", "k")] {
@@ -151,7 +151,7 @@ fn a_log_is_read_by_times_positions_keys_and_ids() {
 
 /// One asks, one answers, and exit code 3 says that nobody did.
 #[test]
-fn a_question_gets_its_answer() {
+fn request_command_receives_its_reply() {
     let cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     for (answer, told) in [("42", "42\n"), ("{\"a\": [1]}", "{\"a\":[1]}\n"), ("it is", "\"it is\"\n")] {
@@ -177,7 +177,7 @@ fn a_question_gets_its_answer() {
 }
 
 #[test]
-fn what_is_put_off_comes_back_and_has_not_failed() {
+fn snoozed_message_returns_without_counting_an_attempt() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--max-attempts", "1"]).ok();
     cluster.quorate(&["publish", "q", "early"]).ok();
@@ -193,7 +193,7 @@ fn what_is_put_off_comes_back_and_has_not_failed() {
 }
 
 #[test]
-fn a_copy_is_like_its_original_and_there_once() {
+fn queue_copy_matches_its_source_without_duplicates() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "from", "--priorities", "--retain", "count:100"]).ok();
     cluster.quorate(&["queue", "create", "to", "--priorities"]).ok();
@@ -245,7 +245,7 @@ fn a_copy_is_like_its_original_and_there_once() {
 
 /// Runs are killed half way, and interrupted: all of them together copy each message once, in its order.
 #[test]
-fn a_copy_that_is_cut_off_goes_on_where_it_was() {
+fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);
     for queue in ["from", "to"] {
         cluster.quorate(&["queue", "create", queue, "--order", "total"]).ok();
@@ -280,7 +280,7 @@ fn a_copy_that_is_cut_off_goes_on_where_it_was() {
 
 /// Whichever of two runs comes second at a message is told, and stores nothing.
 #[test]
-fn two_runs_of_a_copy_do_not_copy_twice() {
+fn running_a_copy_twice_creates_no_duplicates() {
     let cluster = Cluster::start(1, &[]);
     for queue in ["from", "to"] {
         cluster.quorate(&["queue", "create", queue, "--order", "total"]).ok();

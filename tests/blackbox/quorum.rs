@@ -1,4 +1,4 @@
-//! Without a majority nothing is acknowledged, and that is said; with it, what was in doubt is resolved.
+//! Tests that writes fail without a majority, and that unknown outcomes are resolved when it returns.
 
 use std::collections::BTreeMap;
 

@@ -63,7 +63,7 @@ fn run(line: &str, endpoints: &str, dir: &Path) {
 
 /// Every promise has a line of its own.
 #[test]
-fn the_guarantees_page_names_every_promise() {
+fn guarantees_page_lists_every_guarantee() {
     let page = fs::read_to_string(root().join("docs/guarantees.md")).expect("the page");
     for number in 1..=14 {
         assert!(page.contains(&format!("\n| P{number} ")), "docs/guarantees.md has no row for P{number}");

@@ -1,4 +1,4 @@
-//! A node that comes back: from a log that has moved on without it, and from a directory that was emptied.
+//! Tests nodes that restart with an outdated, corrupt or missing log.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use crate::harness::{Cluster, orders, s, until};
 
 /// P10: a follower that was away past the purge point gets a snapshot, and its state is then the same.
 #[test]
-fn a_follower_that_was_away_past_the_purge_comes_back_by_snapshot() {
+fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "1MiB"]);
     cluster.quorate(&["queue", "create", "orders"]).ok();
     let some = cluster.file("some.jsonl", orders::file(200));
@@ -83,7 +83,7 @@ fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
 
 /// The same with a directory that kept its identity and lost its log: amnesia, found without asking anybody.
 #[test]
-fn a_node_that_lost_its_log_says_so_and_stays_out() {
+fn node_that_lost_its_log_reports_it_and_does_not_rejoin() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let lost = cluster.follower();
@@ -116,7 +116,7 @@ fn a_node_that_lost_its_log_says_so_and_stays_out() {
 /// P11: a leader that meets damage in its log while it replicates ends and says so; nobody gets damaged
 /// bytes, and the others have everything.
 #[test]
-fn a_leader_that_finds_its_log_damaged_ends_and_loses_nothing() {
+fn leader_with_a_corrupt_log_exits_without_data_loss() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let away = cluster.follower();
@@ -158,7 +158,7 @@ fn damage(file: &Path, text: &[u8]) {
 
 /// P8: SIGTERM hands leadership over: the next leader is there before the old one has gone.
 #[test]
-fn a_leader_that_is_asked_to_stop_hands_over() {
+fn leader_transfers_leadership_on_shutdown() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let leader = cluster.leader();

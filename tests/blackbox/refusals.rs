@@ -1,5 +1,5 @@
-//! Requests that must be refused: a typed error that says what to do, the right exit code, and nothing
-//! changed (P11).
+//! Tests that invalid requests have no effect and give a typed error, a suggested action and the correct exit
+//! code (guarantee P11).
 
 use bytes::Bytes;
 use quorate_client::{Error, Reason};
@@ -13,8 +13,8 @@ use serde_json::Value;
 use tonic::Streaming;
 
 use crate::harness::{Cluster, runtime, s};
+use crate::rpc_permissions::calls;
 use crate::users::code;
-use crate::who_may::calls;
 
 const MIB: usize = 1024 * 1024;
 
@@ -41,7 +41,7 @@ fn with_one_message() -> Cluster {
 }
 
 #[test]
-fn an_unknown_queue_is_named_and_nothing_is_made() {
+fn unknown_queue_is_reported_and_not_created() {
     let cluster = with_one_message();
     let before = everything(&cluster);
     for args in [
@@ -85,7 +85,7 @@ fn bad_names_and_settings_are_refused() {
 }
 
 #[test]
-fn wrong_usage_ends_with_2_before_anything_is_asked() {
+fn usage_error_exits_with_code_2_before_any_request() {
     let cluster = with_one_message();
     let before = everything(&cluster);
     for args in [
@@ -137,7 +137,7 @@ fn a_body_over_the_limit_is_refused_and_one_at_the_limit_is_not() {
 
 /// A stream that cannot be read any further says so before it ends.
 #[test]
-fn a_request_that_is_too_long_to_be_read_ends_its_stream_with_an_error() {
+fn oversized_request_ends_its_stream_with_an_error() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let address = format!("http://{}", cluster.nodes()[0].client_addr);
@@ -185,7 +185,7 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
 
 /// The other limits of a message, each one over.
 #[test]
-fn the_other_parts_of_a_message_have_limits_too() {
+fn message_metadata_limits_are_enforced() {
     let cluster = with_one_message();
     let before = everything(&cluster);
     let (long, longer) = ("x".repeat(257), "x".repeat(1025));
@@ -252,7 +252,7 @@ impl Raw {
 }
 
 #[test]
-fn what_was_never_leased_cannot_be_settled() {
+fn unleased_message_cannot_be_settled() {
     let cluster = with_one_message();
     let before = everything(&cluster);
     runtime().block_on(async {
@@ -277,7 +277,7 @@ fn what_was_never_leased_cannot_be_settled() {
 }
 
 #[test]
-fn a_token_that_was_used_up_is_stale() {
+fn used_lease_token_is_rejected_as_stale() {
     let cluster = with_one_message();
     runtime().block_on(async {
         let mut raw = Raw::attach(&cluster, "q", 1).await;
@@ -297,7 +297,7 @@ fn a_token_that_was_used_up_is_stale() {
 
 /// Nobody there at all: exit code 4, and the error says what each endpoint answered.
 #[test]
-fn no_connection_ends_with_4() {
+fn connection_failure_exits_with_code_4() {
     let mut cluster = with_one_message();
     cluster.kill(0);
     let addr = cluster.nodes()[0].client_addr.clone();
@@ -312,14 +312,14 @@ fn no_connection_ends_with_4() {
 
 /// The client crate's own refusals, before anything is sent.
 #[test]
-fn a_client_that_cannot_work_is_not_built() {
+fn invalid_client_configuration_is_rejected() {
     let builder = quorate_client::Client::builder();
     let refused = builder.endpoints(Vec::<String>::new()).build().err();
     assert!(matches!(refused, Some(Error::Config(_))), "{refused:?}");
 }
 
 #[test]
-fn a_copy_that_cannot_be_is_refused_before_anybody_is_asked() {
+fn invalid_copy_is_rejected_before_any_request() {
     let client = quorate_client::Client::builder().build().expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();
@@ -329,7 +329,7 @@ fn a_copy_that_cannot_be_is_refused_before_anybody_is_asked() {
 
 /// What cannot be read is the caller's doing: if it were INTERNAL, it would be sent again for ever.
 #[test]
-fn a_request_that_cannot_be_read_is_invalid_whatever_was_called() {
+fn undecodable_request_is_invalid_for_every_rpc() {
     let cluster = Cluster::start(1, &[]);
     let endpoint = cluster.endpoints();
     runtime().block_on(async {

@@ -13,7 +13,7 @@ async fn create(client: &Client, queue: &str, lease: Duration) {
 
 /// Two workers had the message: only the one whose lease is current answers, and the other is told.
 #[test]
-fn an_answer_is_accepted_once() {
+fn reply_is_accepted_only_once() {
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
     runtime().block_on(async {
@@ -44,7 +44,7 @@ fn an_answer_is_accepted_once() {
 
 /// Nobody answers: the requester is told in time, and nothing is left behind.
 #[test]
-fn a_request_that_nobody_answers_ends_and_leaves_nothing() {
+fn unanswered_request_times_out_and_is_cleaned_up() {
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
     runtime().block_on(async {
@@ -58,7 +58,7 @@ fn a_request_that_nobody_answers_ends_and_leaves_nothing() {
 
 /// P6, P8: the leader dies while somebody waits for an answer, and another one while it is given.
 #[test]
-fn answers_and_transactions_survive_dead_leaders() {
+fn replies_and_transactions_survive_failovers() {
     let mut cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();

@@ -1,4 +1,4 @@
-//! The routes of HTTP: who may use which. The calls of gRPC are in [`crate::users`].
+//! Tests access to the HTTP health routes. [`crate::users`] covers gRPC.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ const OPEN: [(&str, &[&str]); 3] =
     [("/livez", &["failing", "ok"]), ("/readyz", &["failing", "ok"]), ("/startupz", &["failing", "ok"])];
 
 #[test]
-fn every_route_is_known_and_tells_strangers_no_more_than_that_the_node_is_well() {
+fn unauthenticated_routes_expose_only_health_status() {
     let source = fs::read_to_string(root().join("node/src/edge/http/health.rs")).expect("the edge");
     let offered = source.split(".route(\"").skip(1).filter_map(|rest| rest.split('"').next());
     let known = OPEN.iter().map(|(route, _)| *route).chain(["/metrics"]); // see `metrics.rs`

@@ -1,4 +1,4 @@
-//! Files as people save them give the same result as clean ones, or an error that names the cause.
+//! Tests that input files, such as those saved on Windows, either parse correctly or give a clear error.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn messages_and_definitions_from_windows_equal_clean_ones() {
+fn windows_message_and_definition_files_read_like_unix_ones() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let publish = |flags: &[&str], bytes: &[u8]| {

@@ -3,7 +3,7 @@
 use crate::harness::Cluster;
 
 #[test]
-fn only_its_own_calls_change_a_schedule() {
+fn only_the_schedule_api_can_modify_a_schedule() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["schedule", "create", "nightly", "q", "report", "--cron", "0 2 * * *"]).ok();

@@ -1,4 +1,4 @@
-//! What a program that uses the client crate sees, and the helpers that the other tests share for it.
+//! Tests producer, consumer and reader sessions of the Rust client, and provides helpers for other tests.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
 
 /// P5: a session that is opened again by its name tells how far it got, and fences its former holder.
 #[test]
-fn a_session_opened_again_goes_on_where_it_was_and_fences_the_former_holder() {
+fn reopened_session_resumes_and_fences_the_previous_producer() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));
@@ -133,7 +133,7 @@ fn a_stale_token_is_refused_and_the_next_one_is_greater() {
 
 /// Messages are long or short: a consumer that counts them only could not say what it needs of memory.
 #[test]
-fn a_consumer_holds_no_more_bytes_than_it_asked_for_and_a_message() {
+fn consumer_exceeds_its_byte_limit_by_at_most_one_message() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let client = cluster.client(s(10));
@@ -156,7 +156,7 @@ fn a_consumer_holds_no_more_bytes_than_it_asked_for_and_a_message() {
 
 /// What was released or retried comes again before anything later in a totally ordered queue (P3).
 #[test]
-fn a_returned_message_goes_out_first_in_total_order() {
+fn total_order_redelivers_a_returned_message_first() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total", "--backoff", "100ms..100ms"]).ok();
     cluster.command(&["publish", "q", "--file", "-"]).stdin(b"a\nb\nc\n").run().ok();
@@ -247,7 +247,7 @@ fn a_reader_follows_a_queue_through_a_change_of_leader_and_sessions_are_listed()
 }
 
 #[test]
-fn a_reader_that_falls_behind_what_is_stored_is_told_from_where_to_where() {
+fn reader_behind_retention_is_told_the_missing_range() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "log", "--retain", "count:5"]).ok();
     let client = cluster.client(s(60));

@@ -1,7 +1,7 @@
-//! The JSON of every verb: which keys its objects have and of what type, since programs rely on both.
+//! Pins the keys and types of every subcommand's JSON output.
 //!
-//! A shape names its keys with their types. A key that ends in `?` may be missing, and has to be there once
-//! among the objects of its verb; a type that ends in `|null` may be null.
+//! A key that ends in `?` is optional, but must appear in at least one object of that subcommand. A type that
+//! ends in `|null` is nullable.
 
 #[path = "../released/check.rs"]
 mod released;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use quorate_client::{Message, REPLY_TO};
 
 use self::shape::{BINDING, STAT, Shape};
+use crate::fixture;
 use crate::harness::{Cluster, Command, QUORATE, pages_with, runtime, s};
-use crate::scene;
 
 /// The settings of a subscription.
 const SETTINGS: &str = "order:text lease_ms:number backoff_first_ms:number backoff_last_ms:number jitter_percent:number \
@@ -49,7 +49,7 @@ fn verbs() -> Vec<Pinned> {
 }
 
 #[test]
-fn the_released_keys_are_there() {
+fn released_json_keys_still_exist() {
     let lines = verbs().into_iter().flat_map(|(verb, shape, _)| Shape::read(&shape).lines(verb));
     released::assert_kept("json", lines);
 }
@@ -374,7 +374,7 @@ fn of_users() -> Vec<Pinned> {
 
 /// A verb whose output is not pinned here is told, and so is a verb that is gone.
 #[test]
-fn every_verb_with_json_has_a_pinned_shape() {
+fn every_json_command_has_a_pinned_schema() {
     let found: BTreeSet<String> = pages_with("output").iter().map(|page| page.verb.join(" ")).collect();
     let mut pinned: BTreeSet<String> = verbs().iter().map(|(verb, _, _)| (*verb).to_owned()).collect();
     // A cluster that works refuses it: `lost_majority.rs` has its shape.
@@ -385,9 +385,9 @@ fn every_verb_with_json_has_a_pinned_shape() {
 }
 
 #[test]
-fn objects_have_the_keys_and_types_that_programs_rely_on() {
+fn json_output_matches_the_pinned_keys_and_types() {
     let cluster = Cluster::start(3, &[]);
-    runtime().block_on(scene::set(&cluster.client(s(30))));
+    runtime().block_on(fixture::set(&cluster.client(s(30))));
     let _held = more(&cluster);
     let (mut wrong, mut token) = (Vec::new(), None::<PathBuf>);
     let dir = cluster.dir().to_str().expect("a path in UTF-8");

@@ -1,4 +1,4 @@
-//! What shells and `man` are given.
+//! Tests shell completions and man pages.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ fn quorate(args: &[&str]) -> String {
 }
 
 #[test]
-fn every_shell_gets_a_script_that_knows_the_verbs() {
+fn completion_scripts_list_subcommands_for_every_shell() {
     for shell in SHELLS {
         let script = quorate(&["completions", shell]);
         for word in ["receive", "redrive", "on-exhausted"] {
@@ -24,7 +24,7 @@ fn every_shell_gets_a_script_that_knows_the_verbs() {
 }
 
 #[test]
-fn bash_completes_verbs_options_and_values() {
+fn bash_completes_subcommands_options_and_values() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let script = scratch.path().join("quorate.bash");
     fs::write(&script, quorate(&["completions", "bash"])).expect("the script is written");
@@ -51,7 +51,7 @@ fn bash_completes_verbs_options_and_values() {
 
 #[test]
 #[ignore = "full tier: slow"]
-fn every_verb_has_a_page_that_man_can_show() {
+fn every_subcommand_has_a_valid_man_page() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dir = scratch.path().join("man1");
     let said = quorate(&["man", "--dir", dir.to_str().expect("a path in UTF-8")]);
@@ -97,7 +97,7 @@ fn shown(page: &Path, examples: &[String]) {
 }
 
 #[test]
-fn a_directory_that_cannot_be_written_is_told() {
+fn unwritable_directory_is_reported() {
     let taken = QUORATE;
     Command::new("", &["man", "--dir", taken]).run().fails(1, &[taken, "what to do:"]);
 }

@@ -1,4 +1,4 @@
-//! `serve --threads`.
+//! Tests single-threaded nodes (`serve --threads`).
 
 use std::fs;
 
@@ -13,7 +13,7 @@ fn workers(node: &Node) -> usize {
 }
 
 #[test]
-fn nodes_of_one_thread_serve_and_replace_their_leader() {
+fn single_threaded_nodes_serve_requests_and_fail_over() {
     let mut cluster = Cluster::start(3, &["--threads", "1"]);
     assert_eq!(workers(&cluster.nodes()[0]), 0, "the main thread does the work");
     cluster.quorate(&["queue", "create", "q"]).ok();
@@ -33,7 +33,7 @@ fn nodes_of_one_thread_serve_and_replace_their_leader() {
 
 /// A pipe in the place of a file is a disk that does not answer.
 #[test]
-fn a_node_whose_only_thread_hangs_in_a_read_ends_at_sigterm() {
+fn single_threaded_node_hung_in_a_read_exits_on_sigterm() {
     let mut cluster = Cluster::start(1, &["--threads", "1"]);
     let node = cluster.node(0);
     node.kill();

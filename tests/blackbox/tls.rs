@@ -1,4 +1,4 @@
-//! Encrypted connections between real processes: who gets in, who does not, and new certificates under load.
+//! Tests TLS authentication and certificate rotation under load.
 
 use std::fs;
 use std::io::{ErrorKind, Read as _};
@@ -84,7 +84,7 @@ fn flags(dir: &Path, name: &str) -> Vec<String> {
 /// Probes and Prometheus have no certificate. Where clients need one and there are no users yet, they see how
 /// a node is, and no queue.
 #[test]
-fn who_has_no_certificate_sees_no_queue() {
+fn client_without_a_certificate_cannot_see_queues() {
     assert_eq!(Command::of("sh", "", &["-c", "command -v curl"]).run().code, 0, "this test needs curl");
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "secret"]).ok();
@@ -98,7 +98,7 @@ fn who_has_no_certificate_sees_no_queue() {
 }
 
 #[test]
-fn only_who_has_a_certificate_of_the_cluster_gets_in() {
+fn connections_require_a_certificate_from_the_cluster() {
     let secured = Secured::start();
     secured.quorate(&["queue", "create", "q"]).ok();
     secured.quorate(&["publish", "q", "hello"]).ok();
@@ -140,7 +140,7 @@ fn only_who_has_a_certificate_of_the_cluster_gets_in() {
 }
 
 #[test]
-fn a_certificate_stands_for_the_user_that_it_names() {
+fn certificate_authenticates_the_user_that_it_names() {
     let secured = Secured::start();
     tls(&secured.dir, &["issue", "other", "--client"]);
     let token = secured.dir.join("ada.token");
@@ -200,7 +200,7 @@ fn the_http_api_needs_a_certificate_and_keeps_its_user_when_a_follower_forwards(
 }
 
 #[test]
-fn connections_that_stay_silent_hold_up_nobody_and_go_when_they_are_many() {
+fn silent_connections_do_not_block_others_and_are_evicted_under_pressure() {
     let secured = Secured::start();
     let addr = secured.cluster.nodes()[0].client_addr.clone();
     let silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(&addr).expect("a connection")).collect();
@@ -217,7 +217,7 @@ fn connections_that_stay_silent_hold_up_nobody_and_go_when_they_are_many() {
 
 /// Who connects and does not shake hands is let go after 5 s, on every port.
 #[test]
-fn who_does_not_shake_hands_is_let_go() {
+fn tls_handshake_times_out() {
     let secured = Secured::start();
     let node = &secured.cluster.nodes()[0];
     let begun = Instant::now();
@@ -237,7 +237,7 @@ fn who_does_not_shake_hands_is_let_go() {
 
 /// All certificates are replaced, by those of another authority, while somebody publishes.
 #[test]
-fn new_certificates_cost_no_request() {
+fn certificate_rotation_fails_no_requests() {
     let secured = Secured::start();
     let bench = ["bench", "publish", "--producers", "4", "--rate", "500", "--seconds", "8", "-o", "json"];
     let load = secured.command("ca", Some("app"), &bench).start();
@@ -266,7 +266,7 @@ fn new_certificates_cost_no_request() {
 }
 
 #[test]
-fn a_node_does_not_listen_to_strangers_unless_it_is_told_to() {
+fn insecure_public_listener_requires_opt_in() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut node = Node::new("n1", dir.path());
     node.client_addr = node.client_addr.replace("127.0.0.1", "0.0.0.0");
@@ -279,7 +279,7 @@ fn a_node_does_not_listen_to_strangers_unless_it_is_told_to() {
 }
 
 #[test]
-fn the_commands_of_the_page_of_security_work() {
+fn documented_security_commands_work() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let path = format!("{}:{}", bin(scratch.path()).display(), std::env::var("PATH").unwrap_or_default());
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");

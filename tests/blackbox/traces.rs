@@ -80,7 +80,7 @@ async fn work(client: &Client) {
 }
 
 #[test]
-fn a_trace_arrives_as_one_tree() {
+fn exported_spans_form_one_trace_tree() {
     let runtime = runtime();
     let collector = Collector::default();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");

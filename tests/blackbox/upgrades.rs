@@ -1,4 +1,4 @@
-//! Two programs in one cluster, and the data directories that former programs have left.
+//! Tests mixed-version clusters and data directories from earlier releases.
 
 use std::path::Path;
 use std::process::Command;
@@ -46,7 +46,7 @@ fn under_load_an_upgrade_can_be_undone_until_it_is_finalized() {
 /// `QUORATE_GOLDEN=write` adds the directory and backup of a new version. One that is there is never written
 /// again.
 #[test]
-fn a_node_starts_from_the_data_of_each_version_that_it_reads() {
+fn node_starts_from_data_of_every_supported_version() {
     for version in Versions::OWN.reads_from..=Versions::OWN.reads_to {
         let archive = root().join(format!("tests/blackbox/golden/v{version}.data.tar.gz"));
         let backup = root().join(format!("tests/blackbox/golden/v{version}.backup")).display().to_string();

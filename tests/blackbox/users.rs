@@ -1,4 +1,4 @@
-//! Users: who is let in by which call, what a revoked token still does, and the page that shows it all.
+//! Tests per-RPC authorization, token revocation and the documented user commands.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,7 @@ use tonic::{Code, Request, Status};
 use crate::harness::pages::{bin, blocks};
 use crate::harness::root;
 use crate::harness::{Cluster, Command, Dev, Output, runtime, s, until};
-use crate::who_may::{Whom, calls};
+use crate::rpc_permissions::{Whom, calls};
 
 /// Messages as the bytes that they are: any call can be made with it.
 #[derive(Clone, Copy, Default)]
@@ -113,7 +113,7 @@ fn with_token(cluster: &Cluster, token: &str) -> Client {
 }
 
 #[test]
-fn only_who_is_permitted_is_let_in_by_any_call() {
+fn every_rpc_enforces_permissions() {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
     let offered = wire.lines().filter_map(|line| line.strip_prefix("call quorate.v1."));
     let offered: BTreeSet<String> =
@@ -172,7 +172,7 @@ fn only_who_is_permitted_is_let_in_by_any_call() {
 
 /// Through a change of leaders, too: whoever leads next has the same users.
 #[test]
-fn what_a_revoked_token_had_opened_ends() {
+fn revoking_a_token_closes_its_streams() {
     let mut cluster = Cluster::start(3, &[]);
     let runtime = runtime();
     let (ada, tokens) = runtime.block_on(async {
@@ -223,7 +223,7 @@ fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
 }
 
 #[test]
-fn before_there_are_users_a_first_token_may_close_the_cluster() {
+fn bootstrap_token_protects_the_cluster_until_the_first_user_exists() {
     let mut cluster = Cluster::prepare(1, &[]);
     let dir = cluster.dir().to_owned();
     let first = write(&dir, "first.token", "a-token-of-at-least-32-characters\n");
@@ -254,7 +254,7 @@ fn before_there_are_users_a_first_token_may_close_the_cluster() {
 }
 
 #[test]
-fn the_page_on_security_shows_users_as_they_are() {
+fn documented_user_management_commands_work() {
     let cluster = Cluster::start(1, &[]);
     let path = bin(cluster.dir());
     let page = fs::read_to_string(root().join("docs/security.md")).expect("the page");
@@ -268,7 +268,7 @@ fn the_page_on_security_shows_users_as_they_are() {
 }
 
 #[test]
-fn dev_with_everything_on_says_how_to_use_it() {
+fn secured_dev_cluster_prints_usage_instructions() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let data = scratch.path().join("data");
     let dev =
@@ -301,7 +301,7 @@ fn dev_with_everything_on_says_how_to_use_it() {
 
 /// What was said once need not be said again, and options and variables have the last word.
 #[test]
-fn a_context_stands_for_the_options_of_a_connection() {
+fn context_supplies_connection_options() {
     let cluster = Cluster::start(1, &[]);
     let pw = write(cluster.dir(), "pw", "correct horse\n");
     let pw = pw.to_str().expect("a path in UTF-8");
@@ -324,7 +324,7 @@ fn a_context_stands_for_the_options_of_a_connection() {
 
 /// Such a node has only the time of its last entry, at which the token was still valid.
 #[test]
-fn a_token_that_expired_while_the_cluster_was_down_is_refused_by_a_node_without_a_leader() {
+fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);
     let (lasting, expiring) = runtime().block_on(async {
         let (ada, lasting) = admin(&cluster).await;

@@ -1,6 +1,5 @@
-//! A node that meets what its program cannot read ends and says so. A
-//! stand-in for a leader of a later program speaks to real nodes here; clusters of two programs run in
-//! `upgrades.rs` and in the simulator.
+//! Tests that a node exits with an error on formats that it cannot read, using a fake leader from a newer
+//! release. `upgrades.rs` and the simulator cover mixed-version clusters.
 
 use std::sync::Arc;
 
@@ -106,7 +105,7 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
 
 /// P10: an entry of a later version is not even stored, and the node says what it takes to read it.
 #[test]
-fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
+fn node_exits_before_storing_an_unreadable_entry() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     let leader = stand_in.leader.name.clone();
@@ -141,7 +140,7 @@ fn an_entry_that_cannot_be_read_ends_the_node_before_it_is_stored() {
 
 /// P10: what is found when an entry is applied ends the node there, and again after each start.
 #[test]
-fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
+fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
@@ -157,7 +156,7 @@ fn an_unknown_verb_ends_the_node_and_is_never_skipped() {
 
 /// P10: also where nothing is written, and so no 64th entry comes.
 #[test]
-fn a_state_that_differs_at_the_end_of_a_quiet_log_ends_the_node() {
+fn diverged_node_exits_even_when_the_log_is_idle() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     stand_in.send(1, batch(1, vec![Op::Tick(Tick {})])).expect("it is taken");
@@ -177,7 +176,7 @@ fn a_state_that_differs_at_the_end_of_a_quiet_log_ends_the_node() {
 
 /// A version that this program does not read is raised without it: it ends there, and where it hears of it.
 #[test]
-fn a_version_that_is_not_read_is_the_end() {
+fn node_exits_on_an_unsupported_format_version() {
     let mut cluster = Cluster::start(3, &[]);
     let (mut stand_in, follower) = StandIn::of(&mut cluster);
     stand_in.says_version(1);
@@ -202,7 +201,7 @@ fn a_version_that_is_not_read_is_the_end() {
 
 /// `quorate cluster version`, and who is not taken in.
 #[test]
-fn the_versions_of_the_members_are_shown_and_an_unfit_node_is_not_taken_in() {
+fn member_versions_are_shown_and_an_incompatible_node_cannot_join() {
     let cluster = Cluster::start(3, &[]);
     let shown = cluster.quorate(&["cluster", "version", "-o", "json"]).ok().lines();
     let names: Vec<_> = shown.iter().map(|line| line["name"].as_str().unwrap_or_default()).collect();

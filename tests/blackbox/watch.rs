@@ -1,4 +1,4 @@
-//! `--watch`: one shared way of looking again and again, on a terminal and off it.
+//! Tests `--watch` with and without a terminal.
 
 use std::io::Read as _;
 use std::process::{Command as Process, Stdio};
@@ -18,7 +18,7 @@ fn wait_lines(running: &Running, part: &str, count: usize) -> String {
 }
 
 #[test]
-fn the_verbs_that_read_can_watch() {
+fn read_commands_support_watch() {
     let mut verbs: Vec<String> = pages_with("watch").iter().map(|page| page.name()).collect();
     verbs.sort();
     let mut expected = [
@@ -43,7 +43,7 @@ fn the_verbs_that_read_can_watch() {
 
 /// Each of them: frames come, Ctrl-C ends them, and that is no failure.
 #[test]
-fn every_watch_shows_frame_after_frame_until_it_is_interrupted() {
+fn watch_refreshes_until_interrupted() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
@@ -73,7 +73,7 @@ fn every_watch_shows_frame_after_frame_until_it_is_interrupted() {
 }
 
 #[test]
-fn json_is_a_line_an_object_and_frame() {
+fn json_watch_prints_one_line_per_object_and_refresh() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "a"]).ok();
     cluster.quorate(&["queue", "create", "b"]).ok();
@@ -88,7 +88,7 @@ fn json_is_a_line_an_object_and_frame() {
 
 /// A key that is not there yet is what a watch waits for; a queue that is not there is refused.
 #[test]
-fn a_watch_is_refused_like_a_look() {
+fn watch_rejects_unknown_queues_and_invalid_intervals() {
     let cluster = Cluster::start(1, &[]);
     let running = cluster.command(&["kv", "get", "k", "-o", "json", "--watch", "100ms"]).start();
     wait_lines(&running, "\"version\":0", 1);
@@ -105,7 +105,7 @@ fn a_watch_is_refused_like_a_look() {
 
 /// The leader goes and comes back: the watch says so, and goes on.
 #[test]
-fn a_watch_outlives_the_leader() {
+fn watch_survives_failover() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let people = cluster.command(&["stat", "q", "--watch", "100ms", "--timeout", "500ms"]).start();
@@ -144,7 +144,7 @@ fn frames(said: &str) -> Vec<(f64, f64)> {
 
 /// What is published between two looks, by its positions.
 #[test]
-fn stat_shows_what_is_published_a_second() {
+fn stat_shows_the_publish_rate() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let running = cluster.command(&["stat", "q", "--watch", "1s"]).start();
@@ -163,7 +163,7 @@ fn stat_shows_what_is_published_a_second() {
 
 /// `quorate … --watch | head` leaves nothing running.
 #[test]
-fn a_watch_ends_with_its_reader() {
+fn watch_exits_when_its_output_pipe_closes() {
     let cluster = Cluster::start(1, &[]);
     for verb in [&["cluster", "status"][..], &["queue", "list", "-o", "json"]] {
         let mut process = Process::new(QUORATE);
@@ -183,7 +183,7 @@ fn a_watch_ends_with_its_reader() {
 }
 
 #[test]
-fn a_terminal_is_redrawn_and_cut_at_its_last_row() {
+fn watch_redraws_and_clips_to_the_terminal_height() {
     let cluster = Cluster::start(1, &[]);
     for number in 0..20 {
         cluster.quorate(&["queue", "create", &format!("queue-{number}")]).ok();

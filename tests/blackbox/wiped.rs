@@ -1,5 +1,5 @@
-//! P12, P8: a member that lost its disk takes a backlog in by snapshot without holding it in memory, also if
-//! it dies on the way, and its name is listed once afterwards.
+//! Tests that a wiped member catches up by snapshot in bounded memory, even if it crashes midway, and is
+//! listed only once afterwards (guarantees P8 and P12).
 
 use std::fs;
 
@@ -38,7 +38,7 @@ fn fill(cluster: &Cluster) {
 }
 
 #[test]
-fn a_member_that_was_wiped_takes_a_backlog_in_with_bounded_memory_three_times() {
+fn repeatedly_wiped_member_catches_up_with_bounded_memory() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "4MiB"]);
     // What has passed leaves the log, so that its beginning is gone and a new member needs a snapshot.
     cluster.quorate(&["queue", "create", "passing"]).ok();

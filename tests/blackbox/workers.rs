@@ -1,5 +1,4 @@
-//! Workers: handlers whose leases are kept, whose messages are settled by what they return, and which stop in
-//! an orderly way.
+//! Tests workers: lease renewal, settlement according to the handler's result, and graceful shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -87,7 +86,7 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
 /// What is in hand is finished, what was leased ahead goes back at once, and what takes longer than the grace
 /// is given back, too.
 #[test]
-fn a_worker_that_stops_finishes_what_it_began_and_gives_back_the_rest() {
+fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -122,7 +121,7 @@ fn a_worker_that_stops_finishes_what_it_began_and_gives_back_the_rest() {
 
 /// Errors and panics are failures with a reason; what cannot be decoded is parked with one.
 #[test]
-fn what_fails_is_retried_and_what_cannot_be_decoded_is_parked_with_the_reason() {
+fn failed_messages_are_retried_and_undecodable_ones_parked_with_a_reason() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -227,7 +226,7 @@ fn the_transaction_of_a_handler_is_committed_with_the_acknowledgement() {
 /// In order `key` the handlers of a key run one after the other even if more of its messages may be leased at
 /// once.
 #[test]
-fn the_handlers_of_one_key_run_one_after_the_other() {
+fn handlers_for_the_same_key_run_sequentially() {
     const KEYS: u64 = 8;
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
@@ -281,7 +280,7 @@ fn the_handlers_of_one_key_run_one_after_the_other() {
 
 /// Two hundred orders change one key, many at once: whoever loses a race runs again, and has not failed.
 #[test]
-fn a_lost_race_is_no_failure() {
+fn transaction_conflict_does_not_count_as_a_failure() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -303,7 +302,7 @@ fn a_lost_race_is_no_failure() {
 
 /// With [`OnConflict::Retry`] it is one, and the reason names the key.
 #[test]
-fn a_lost_race_can_be_a_failure_and_names_its_key() {
+fn transaction_conflict_can_count_as_a_failure_and_names_its_key() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {
@@ -321,7 +320,7 @@ fn a_lost_race_can_be_a_failure_and_names_its_key() {
 
 /// A message that comes too early is put off without a failure; a handler that hangs has failed.
 #[test]
-fn what_is_put_off_has_not_failed_and_what_hangs_has() {
+fn timeout_counts_an_attempt_but_snooze_does_not() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

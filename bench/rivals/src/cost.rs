@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_shows_as_time() {
+    fn busy_loop_is_measured_as_cpu_time() {
         let before = Sample::take(&[]).unwrap();
         let mut x = 1_u64;
         while process("self").unwrap() < before.own + 0.05 {

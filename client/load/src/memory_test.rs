@@ -141,7 +141,7 @@ fn load() -> Load {
 }
 
 #[tokio::test]
-async fn what_a_sound_queue_confirms_arrives() {
+async fn correct_queue_delivers_every_confirmed_message() {
     let memory = Memory::default();
     let run = Run::pipeline(&memory, load()).await.unwrap();
     let outcome = run.finish().await;
@@ -153,7 +153,7 @@ async fn what_a_sound_queue_confirms_arrives() {
 }
 
 #[tokio::test]
-async fn broken_promises_are_found() {
+async fn faulty_queues_are_detected() {
     let found = async |fault| {
         let outcome = Run::pipeline(&of(fault), load()).await.unwrap().finish().await;
         assert_eq!((outcome.published.errors, outcome.received.errors), (0, 0));
@@ -166,7 +166,7 @@ async fn broken_promises_are_found() {
 }
 
 #[tokio::test]
-async fn a_refusal_and_an_end_that_nobody_asked_for_are_errors() {
+async fn rejection_and_unexpected_stream_end_are_errors() {
     let outcome = Run::publish(&of(Fault::Refuse), load()).await.unwrap().finish().await;
     assert_eq!((outcome.published.errors, outcome.published.error.as_deref()), (1, Some("publishing: full")));
     let outcome = Run::pipeline(&of(Fault::End), load()).await.unwrap().finish().await;
@@ -175,7 +175,7 @@ async fn a_refusal_and_an_end_that_nobody_asked_for_are_errors() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_as_long_as_was_asked_and_is_drained() {
+async fn backlog_reaches_the_requested_length_and_drains() {
     // Without a window of ours: the producers have their own.
     let (memory, load) = (Memory::default(), Load { window: None, producers: 3, ..load() });
     let backlog = Backlog::make(&memory, load, 1001).await.unwrap();
@@ -189,7 +189,7 @@ async fn a_backlog_is_as_long_as_was_asked_and_is_drained() {
 }
 
 #[tokio::test]
-async fn a_rate_is_kept() {
+async fn load_runs_at_the_requested_rate() {
     let (memory, load) = (Memory::default(), Load { rate: Some(1000), ..load() });
     let run = Run::publish(&memory, load).await.unwrap();
     let clock = run.clock();

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_a_repeated_and_a_swapped_message_are_found() {
+    fn detects_lost_duplicated_and_reordered_messages() {
         let tracker = Tracker::new(2);
         for seq in 0..200 {
             tracker.confirmed(1, seq);
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn order_is_judged_by_position() {
+    fn order_is_checked_by_queue_position() {
         let mut seen = LastSeen::default();
         assert!(seen.follows(5, 0) && seen.follows(7, 1) && seen.follows(6, 0));
         assert!(!seen.follows(8, 0));
     }
 
     #[test]
-    fn what_was_received_without_a_confirmation_is_no_fault() {
+    fn receiving_an_unconfirmed_message_is_not_a_violation() {
         let tracker = Tracker::new(1);
         tracker.received(0, 0);
         assert!(verdict(&tracker, 0));

@@ -102,7 +102,7 @@ mod tests {
     /// Whatever the delays and the speed of the server's clock, the reckoning is on the early side, and not
     /// by much.
     #[tokio::test(start_paused = true)]
-    async fn a_deadline_is_never_reckoned_too_late() {
+    async fn deadline_estimates_bracket_the_server_deadline() {
         for (there_ms, back_ms, idle_ms) in [(0, 0, 0), (1, 2, 30_000), (900, 5, 0), (5, 20_000, 7000)] {
             for permille in [900, 1000, 1100] {
                 let asked = Instant::now();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_better_of_two_reckonings_is_the_one_whose_question_was_answered_sooner_or_is_younger() {
+    async fn prefers_the_faster_or_more_recent_clock_sample() {
         let begun = Instant::now();
         tokio::time::advance(100 * SECOND).await;
         let quick = LeaseClock::new(begun + 10 * SECOND, 10_000);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_of_the_servers_time_makes_no_lease_longer() {
+    async fn server_clock_jump_does_not_lengthen_a_lease() {
         const DAY_MS: u64 = 86_400_000;
         let before = LeaseClock::new(Instant::now(), 9);
         tokio::time::advance(SECOND).await;
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_over_when_it_was_sent_is_over() {
+    async fn deadline_in_the_past_is_already_expired() {
         let lease_clock = LeaseClock::new(Instant::now(), 5000);
         assert!(lease_clock.due(5000).is_over(Instant::now()) && lease_clock.due(0).is_over(Instant::now()));
         assert!(!lease_clock.due(5100).is_over(Instant::now()));

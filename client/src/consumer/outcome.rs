@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_reasons_are_cut_between_characters() {
+    fn long_reasons_are_truncated_at_a_character_boundary() {
         let how = How::from(Outcome::park("ä".repeat(200)));
         assert_eq!(how.reason, "ä".repeat(128));
         let how = How::from(Outcome::retry().because(format!("x{}", "ä".repeat(200))));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_delay_is_not_the_default() {
+    fn minimum_delay_is_distinct_from_the_default() {
         assert_eq!(How::from(Outcome::snooze(Duration::from_micros(3))).delay_ms, 1);
         assert_eq!(How::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms, 1);
         assert_eq!(How::from(Outcome::retry()).delay_ms, 0);

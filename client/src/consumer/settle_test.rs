@@ -37,7 +37,7 @@ fn stale(position: u64) -> v1::SettleRefused {
 use v1::Outcome::{Ack, Retry};
 
 #[test]
-fn acks_merge_where_positions_and_tokens_run_on() {
+fn acks_with_consecutive_positions_and_tokens_merge() {
     let (mut settles, _answers) =
         pushed(&[(3, 13, Ack), (1, 11, Ack), (2, 12, Ack), (5, 14, Ack), (6, 20, Ack)]);
     let settle = settles.next().unwrap();
@@ -46,7 +46,7 @@ fn acks_merge_where_positions_and_tokens_run_on() {
 }
 
 #[test]
-fn only_acknowledgements_that_nobody_waits_for_can_wait() {
+fn only_unawaited_acks_are_deferred() {
     let mut settles = Settles::default();
     let mut settle = |items: &[(v1::Outcome, bool)]| {
         let mut answers = Vec::new();
@@ -64,13 +64,13 @@ fn only_acknowledgements_that_nobody_waits_for_can_wait() {
 }
 
 #[test]
-fn a_mixture_keeps_its_order() {
+fn mixed_outcomes_keep_their_order() {
     let (mut settles, _answers) = pushed(&[(2, 12, Ack), (1, 11, Retry), (3, 13, Ack)]);
     assert_eq!(ranges(&settles.next().unwrap()), [(2, 1, 12), (1, 1, 11), (3, 1, 13)]);
 }
 
 #[test]
-fn refusals_reach_exactly_those_they_name() {
+fn rejections_fail_only_the_affected_messages() {
     let shared = Shared::default();
     // The second message was leased again before its first lease was settled.
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
@@ -83,7 +83,7 @@ fn refusals_reach_exactly_those_they_name() {
 }
 
 #[test]
-fn a_repeated_ack_that_is_stale_is_unknown_unless_the_lease_was_seen_current() {
+fn resent_ack_rejected_as_stale_is_unknown_unless_the_lease_was_redelivered() {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
     let delivery =
@@ -111,7 +111,7 @@ fn a_repeated_ack_that_is_stale_is_unknown_unless_the_lease_was_seen_current() {
 }
 
 #[test]
-fn what_waited_too_long_ends() {
+fn pending_settlements_time_out() {
     let shared = Shared::default();
     let (mut settles, mut answers) = pushed(&[(1, 11, Ack)]);
     settles.next();
@@ -125,7 +125,7 @@ fn what_waited_too_long_ends() {
 
 /// What was dropped is given back without a word, and on another stream not at all: there it comes again.
 #[test]
-fn what_is_given_back_quietly_is_told_to_nobody_and_sent_on_one_stream_only() {
+fn automatic_release_is_not_reported_or_resent() {
     let shared = Shared::default();
     let mut settles = Settles::default();
     settles.push(Item::give_back((1, 11), Duration::from_secs(9)));
@@ -141,7 +141,7 @@ fn what_is_given_back_quietly_is_told_to_nobody_and_sent_on_one_stream_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_is_asked_for_only_where_no_other_answer_tells_it() {
+async fn server_time_is_requested_only_if_no_response_will_carry_it() {
     let shared = Shared::default();
     let (mut settles, _answers) = pushed(&[(1, 11, Ack)]);
     settles.ask_for_time();

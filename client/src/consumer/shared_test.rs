@@ -26,7 +26,7 @@ fn pop(shared: &Shared) -> Option<u64> {
 }
 
 #[test]
-fn a_held_token_is_not_shown_twice_and_a_dropped_one_is() {
+fn redelivery_is_suppressed_while_held_but_not_after_drop() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
     assert_eq!(pop(&shared), Some(10));
@@ -43,7 +43,7 @@ fn a_held_token_is_not_shown_twice_and_a_dropped_one_is() {
 }
 
 #[test]
-fn what_is_revoked_is_not_handed_out() {
+fn revoked_messages_are_not_delivered() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
     shared.revoke(&v1::Revoked { first_position: 2, count: 2, first_token: 11 });
@@ -66,7 +66,7 @@ fn popped(shared: &Shared) -> Vec<u64> {
 }
 
 #[test]
-fn in_order_total_a_revocation_takes_what_is_behind_it() {
+fn total_order_revocation_drops_later_messages() {
     let shared = total();
     shared.revoke(&v1::Revoked { first_position: 2, count: 1, first_token: 11 });
     assert_eq!(popped(&shared), [10]);
@@ -75,7 +75,7 @@ fn in_order_total_a_revocation_takes_what_is_behind_it() {
 }
 
 #[test]
-fn in_order_total_a_message_that_joined_late_stays_when_later_ones_are_revoked() {
+fn total_order_revocation_keeps_a_late_arrival_with_an_earlier_position() {
     let shared = shared();
     attach(&shared, &attached(false));
     push(&shared, vec![delivery(7, 10), delivery(8, 11), delivery(5, 12)]);
@@ -85,7 +85,7 @@ fn in_order_total_a_message_that_joined_late_stays_when_later_ones_are_revoked()
 }
 
 #[test]
-fn in_order_total_nothing_behind_a_returned_message_is_handed_out_until_the_answer_comes() {
+fn total_order_blocks_later_messages_until_a_release_is_confirmed() {
     let shared = total();
     pop(&shared);
     pop(&shared);
@@ -102,7 +102,7 @@ fn in_order_total_nothing_behind_a_returned_message_is_handed_out_until_the_answ
 }
 
 #[test]
-fn in_order_key_only_what_follows_under_the_same_key_waits() {
+fn key_order_blocks_only_messages_with_the_same_key() {
     let shared = shared();
     attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
     let of_key = |position: u64, key: &str| {
@@ -119,7 +119,7 @@ fn in_order_key_only_what_follows_under_the_same_key_waits() {
 }
 
 #[test]
-fn what_is_acknowledged_before_it_comes_survives_its_stream_and_is_bounded_here() {
+fn auto_acked_messages_survive_reconnect_in_a_bounded_buffer() {
     let shared = shared();
     let attached = v1::Attached { resumed: true, auto_ack: true, ..Default::default() };
     attach(&shared, &attached);
@@ -132,7 +132,7 @@ fn what_is_acknowledged_before_it_comes_survives_its_stream_and_is_bounded_here(
 }
 
 #[test]
-fn what_was_answered_holds_up_nothing() {
+fn confirmed_release_unblocks_later_messages() {
     let shared = total();
     pop(&shared);
     shared.give_back(1, 10, &Bytes::new());
@@ -142,7 +142,7 @@ fn what_was_answered_holds_up_nothing() {
 }
 
 #[test]
-fn a_return_under_way_holds_up_what_is_behind_it_on_the_next_stream_of_the_session() {
+fn pending_release_still_blocks_later_messages_after_resume() {
     for (resumed, settling, handed_out) in [(true, true, 0), (true, false, 2), (false, true, 2)] {
         let shared = total();
         pop(&shared);
@@ -172,7 +172,7 @@ fn of_key(position: u64, key: &str) -> v1::Delivery {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_over_is_not_handed_out_and_counted_and_given_back() {
+async fn expired_leases_are_counted_and_released_instead_of_delivered() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     tokio::time::advance(KNOWN - SECOND).await;
@@ -187,7 +187,7 @@ async fn what_is_over_is_not_handed_out_and_counted_and_given_back() {
 /// However long it stood in the buffers of the server or the network, or the process was stopped before it
 /// was read.
 #[tokio::test(start_paused = true)]
-async fn what_was_under_way_for_longer_than_its_lease_is_not_handed_out() {
+async fn message_whose_lease_expired_in_transit_is_not_delivered() {
     let shared = shared();
     tokio::time::advance(KNOWN).await;
     push(&shared, vec![delivery(1, 10)]);
@@ -201,7 +201,7 @@ async fn what_was_under_way_for_longer_than_its_lease_is_not_handed_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_order_total_what_is_behind_what_is_over_goes_with_it() {
+async fn total_order_lease_expiry_drops_later_messages() {
     let shared = total();
     push(&shared, vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(5, 14) }]);
     tokio::time::advance(KNOWN).await;
@@ -219,7 +219,7 @@ async fn in_order_total_what_is_behind_what_is_over_goes_with_it() {
 /// The server's answer to what is given back overtakes its news: that something was leased, and that it was
 /// taken back.
 #[tokio::test(start_paused = true)]
-async fn in_order_total_what_comes_after_a_refused_return_waits_for_the_news() {
+async fn total_order_waits_for_revocation_after_a_rejected_release() {
     let late = || vec![v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery(6, 15) }];
     let gone = |first_position, count, first_token| v1::Revoked { first_position, count, first_token };
     for news_first in [false, true] {
@@ -250,7 +250,7 @@ async fn in_order_total_what_comes_after_a_refused_return_waits_for_the_news() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_order_key_only_what_is_behind_it_under_its_key_goes_with_what_is_over() {
+async fn key_order_lease_expiry_drops_only_later_messages_of_that_key() {
     let shared = shared();
     attach(&shared, &v1::Attached { order: v1::Order::Key.into(), ..Default::default() });
     let longer = |delivery| v1::Delivery { lease_left_ms: 3 * LEASE_MS, ..delivery };
@@ -265,7 +265,7 @@ async fn in_order_key_only_what_is_behind_it_under_its_key_goes_with_what_is_ove
 
 /// The server takes back what is behind a lease that runs out; this process's clock knows of that first.
 #[tokio::test(start_paused = true)]
-async fn nothing_is_handed_out_behind_what_the_application_has_let_run_out() {
+async fn lease_expiring_in_the_application_blocks_later_messages() {
     let longer = |delivery| v1::Delivery { lease_left_ms: 9 * LEASE_MS, ..delivery };
     type Resolve = fn(&Shared);
     let ways: [(Resolve, &[u64]); 4] = [
@@ -297,7 +297,7 @@ async fn nothing_is_handed_out_behind_what_the_application_has_let_run_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_counts_from_when_it_was_asked_for_and_once_it_is_confirmed() {
+async fn confirmed_lease_extension_counts_from_the_request_time() {
     let shared = shared();
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
@@ -318,7 +318,7 @@ async fn an_extension_counts_from_when_it_was_asked_for_and_once_it_is_confirmed
 
 /// One that was asked for and not confirmed is none.
 #[tokio::test(start_paused = true)]
-async fn what_is_being_extended_is_over_when_it_was() {
+async fn unconfirmed_extension_does_not_delay_lease_expiry() {
     let shared = shared();
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10)]);
@@ -329,7 +329,7 @@ async fn what_is_being_extended_is_over_when_it_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_comes_again_on_another_stream_has_the_end_that_is_told_there() {
+async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
     let shared = total();
     assert_eq!(pop(&shared), Some(10));
     tokio::time::advance(KNOWN).await;
@@ -340,7 +340,7 @@ async fn what_comes_again_on_another_stream_has_the_end_that_is_told_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_acknowledged_before_it_comes_is_never_over() {
+async fn auto_acked_messages_have_no_lease_expiry() {
     let shared = shared();
     attach(&shared, &v1::Attached { auto_ack: true, ..Default::default() });
     push(&shared, vec![delivery(1, 10)]);
@@ -349,6 +349,6 @@ async fn what_is_acknowledged_before_it_comes_is_never_over() {
 }
 
 #[test]
-fn keys_are_read_off_what_is_sent() {
+fn key_is_decoded_from_a_delivery() {
     assert_eq!(Key::decode(of_key(1, "a").message).unwrap().key, key("a"));
 }

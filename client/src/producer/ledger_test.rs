@@ -49,7 +49,7 @@ fn invalid() -> Error {
 }
 
 #[test]
-fn batches_keep_to_both_bounds_and_a_large_message_travels_alone() {
+fn batches_respect_limits_and_a_large_message_is_sent_alone() {
     let (mut ledger, _answers) = filled(2, &["a", "b", "c"]);
     assert_eq!(sent(&mut ledger), [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]);
 
@@ -63,7 +63,7 @@ fn batches_keep_to_both_bounds_and_a_large_message_travels_alone() {
 }
 
 #[test]
-fn a_receipt_answers_its_messages_with_their_positions() {
+fn receipt_gives_each_message_its_position() {
     let (mut ledger, mut answers) = filled(3, &["a", "b", "c", "d"]);
     sent(&mut ledger);
     let freed = ledger.confirm(&v1::Receipt {
@@ -85,7 +85,7 @@ fn a_receipt_answers_its_messages_with_their_positions() {
 }
 
 #[test]
-fn after_a_lost_stream_the_same_batches_go_out_under_the_same_numbers() {
+fn reconnect_resends_batches_with_the_same_sequence_numbers() {
     let (mut ledger, _answers) = filled(2, &["a", "b", "c", "d", "e"]);
     let first = sent(&mut ledger);
     ledger.confirm(&receipt(11, 1, 2));
@@ -97,7 +97,7 @@ fn after_a_lost_stream_the_same_batches_go_out_under_the_same_numbers() {
 }
 
 #[test]
-fn what_follows_a_refused_batch_moves_up() {
+fn batches_after_a_rejected_one_are_renumbered() {
     let (mut ledger, mut answers) = filled(1, &["a", "bad", "c", "d"]);
     sent(&mut ledger);
     ledger.refuse(12, 1, &invalid());
@@ -115,7 +115,7 @@ fn what_follows_a_refused_batch_moves_up() {
 }
 
 #[test]
-fn failure_tells_what_was_sent_from_what_was_not() {
+fn failure_distinguishes_sent_from_unsent_messages() {
     let (mut ledger, mut answers) = filled(1, &["a", "b"]);
     ledger.next("q");
     ledger.fail(&Error::Closed("producer"));
@@ -125,7 +125,7 @@ fn failure_tells_what_was_sent_from_what_was_not() {
 }
 
 #[test]
-fn what_was_stored_keeps_its_number_and_what_was_not_is_known_not_to_be() {
+fn failure_after_reconnect_distinguishes_stored_from_unstored_messages() {
     let (mut ledger, mut answers) = filled(1, &["a", "b", "c"]);
     sent(&mut ledger);
     ledger.rewind(11);
@@ -141,7 +141,7 @@ fn what_was_stored_keeps_its_number_and_what_was_not_is_known_not_to_be() {
 }
 
 #[test]
-fn a_batch_waits_for_more_until_it_is_full_or_somebody_waits_for_it() {
+fn batch_lingers_until_full_or_awaited() {
     let linger = Duration::from_millis(50);
     let lingering = |messages, window| {
         let cutting = Cutting { linger, window: (window, usize::MAX), ..cutting(messages, 1 << 20) };

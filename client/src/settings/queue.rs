@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_told_is_asked_for_unchanged() {
+    fn queue_settings_round_trip() {
         let retain = v1::Retain { until_done: true, for_ms: 1, bytes: 2, count: 3, latest_per_key: true };
         let told = v1::QueueSettings {
             ttl_ms: 5,

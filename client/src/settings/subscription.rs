@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_told_is_asked_for_unchanged() {
+    fn subscription_settings_round_trip() {
         let told = v1::SubscriptionSettings {
             order: v1::Order::Key.into(),
             lease_ms: 30_000,
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zero_that_was_asked_for_is_not_the_default() {
+    fn explicit_zero_is_distinct_from_the_default() {
         for settings in [
             SubscriptionSettings { lease: Some(Duration::ZERO), ..Default::default() },
             SubscriptionSettings { max_attempts: Some(0), ..Default::default() },

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_leader_to_ask_is_no_failure_of_the_message() {
+    fn unavailable_leader_does_not_count_as_a_message_failure() {
         let none = || Error::NoLeader { waited: Duration::from_secs(1), answers: Vec::new() };
         let boxed: Box<dyn std::error::Error + Send + Sync> = none().into();
         assert!(matches!(Handled::from(Err::<(), _>(none())), Handled::Again(_)));

@@ -33,7 +33,7 @@ async fn take(consumer: &mut Consumer<Bytes, Raw>, count: usize) -> Vec<Delivery
 }
 
 #[tokio::test]
-async fn acks_travel_as_ranges_and_all_are_answered() {
+async fn acks_are_sent_as_ranges_and_all_complete() {
     let fake = leased(1000).await;
     let mut consumer = attached(&fake).await;
     for delivery in take(&mut consumer, 1000).await {
@@ -48,7 +48,7 @@ async fn acks_travel_as_ranges_and_all_are_answered() {
 }
 
 #[tokio::test]
-async fn a_stale_lease_is_told_to_its_ack_only() {
+async fn stale_lease_fails_only_its_own_ack() {
     let fake = leased(2).await;
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 2).await.into_iter();
@@ -61,7 +61,7 @@ async fn a_stale_lease_is_told_to_its_ack_only() {
 }
 
 #[tokio::test]
-async fn after_a_resume_what_is_held_is_not_shown_twice_and_what_was_not_acked_is_acked() {
+async fn resume_skips_held_messages_and_resends_pending_acks() {
     let fake = leased(4).await;
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 3).await.into_iter();
@@ -96,17 +96,17 @@ async fn next_after_a_commit(late_leases: bool) -> u64 {
 }
 
 #[tokio::test]
-async fn a_commit_drops_the_copy_that_a_resume_has_buffered() {
+async fn commit_drops_a_buffered_redelivery() {
     assert_eq!(next_after_a_commit(false).await, 3);
 }
 
 #[tokio::test]
-async fn a_commit_drops_the_copy_that_is_still_in_flight() {
+async fn commit_drops_an_in_flight_redelivery() {
     assert_eq!(next_after_a_commit(true).await, 3);
 }
 
 #[tokio::test]
-async fn an_ack_whose_fate_cannot_be_told_says_so() {
+async fn indeterminate_ack_reports_an_unknown_outcome() {
     let fake = leased(1).await;
     let mut consumer = attached(&fake).await;
     let delivery = take(&mut consumer, 1).await.remove(0);
@@ -116,7 +116,7 @@ async fn an_ack_whose_fate_cannot_be_told_says_so() {
 }
 
 #[tokio::test]
-async fn a_failure_that_nobody_waited_for_is_kept() {
+async fn unawaited_failure_is_kept_for_later_reporting() {
     let fake = leased(2).await;
     let mut consumer = attached(&fake).await;
     let taken = take(&mut consumer, 2).await;
@@ -143,7 +143,7 @@ async fn an_idle_consumer_leaves_a_leader_that_went_silent() {
 
 /// Buffered messages must wait until a returned message has been redelivered.
 #[tokio::test]
-async fn in_order_total_a_returned_message_comes_before_all_that_is_behind_it() {
+async fn total_order_redelivers_a_returned_message_before_later_ones() {
     for wait in [false, true] {
         let fake = leased(5).await;
         fake.state.lock().total = true;
@@ -164,7 +164,7 @@ async fn in_order_total_a_returned_message_comes_before_all_that_is_behind_it() 
 }
 
 #[tokio::test]
-async fn a_detach_without_an_answer_is_told_again() {
+async fn unanswered_detach_is_retried() {
     let fake = leased(1).await;
     let consumer = attached(&fake).await;
     fake.state.lock().lose_ends = 1;
@@ -174,7 +174,7 @@ async fn a_detach_without_an_answer_is_told_again() {
 
 /// Only a response confirms a detach; a stream that ends cleanly does not.
 #[tokio::test]
-async fn a_detach_that_is_never_answered_is_unknown() {
+async fn detach_that_is_never_answered_reports_an_unknown_outcome() {
     let fake = leased(1).await;
     let client = fake.client(Duration::from_millis(400));
     let consumer = client.raw_queue("q").consumer().attach().await.unwrap();
@@ -185,7 +185,7 @@ async fn a_detach_that_is_never_answered_is_unknown() {
 
 /// Nothing is left to settle: that can be said without a leader.
 #[tokio::test]
-async fn who_waits_for_no_settle_does_not_wait_for_a_leader() {
+async fn settled_returns_without_a_leader_if_nothing_is_pending() {
     let fake = leased(1).await;
     let client = fake.client(Duration::from_millis(400));
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();
@@ -214,7 +214,7 @@ impl std::io::Write for Log {
 
 /// Whoever forgets to settle is told; whoever means it is not.
 #[tokio::test]
-async fn a_delivery_that_is_dropped_without_being_settled_is_warned_of() {
+async fn dropping_an_unsettled_delivery_logs_a_warning() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();

@@ -13,7 +13,7 @@ use crate::fake::pipes::in_memory;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
-async fn the_leader_is_followed_to_an_endpoint_nobody_named() {
+async fn follows_a_redirect_to_an_unconfigured_endpoint() {
     let (follower, leader) = (Fake::start().await, Fake::start().await);
     follower.state.lock().leader_elsewhere = Some(leader.address.clone());
     let producer = follower.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
@@ -23,7 +23,7 @@ async fn the_leader_is_followed_to_an_endpoint_nobody_named() {
 }
 
 #[tokio::test]
-async fn dead_endpoints_are_passed_over() {
+async fn dead_endpoints_are_skipped() {
     let alive = Fake::start().await;
     let client = Client::builder()
         .endpoints(["http://127.0.0.1:1".to_owned(), format!("http://{}", alive.address)])
@@ -51,7 +51,7 @@ async fn without_a_leader_the_error_says_what_each_endpoint_answered() {
 }
 
 #[tokio::test]
-async fn what_is_certain_is_not_repeated() {
+async fn definite_errors_are_not_retried() {
     let fake = Fake::start().await;
     fake.state.lock().refuse_all = Some("UNKNOWN_QUEUE");
     let Err(error) = fake.client(WAIT_TIMEOUT).raw_queue("q").consumer().attach().await else {
@@ -63,7 +63,7 @@ async fn what_is_certain_is_not_repeated() {
 
 /// The first attempt may have been applied, so a rejection of the retry proves nothing.
 #[tokio::test]
-async fn a_change_whose_answer_was_lost_is_unknown_whatever_is_answered_after_it() {
+async fn write_with_a_lost_response_stays_unknown_despite_later_errors() {
     let fake = Fake::start().await;
     let queues = fake.client(WAIT_TIMEOUT).queues();
     fake.state.lock().queue_answers = ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
@@ -75,7 +75,7 @@ async fn a_change_whose_answer_was_lost_is_unknown_whatever_is_answered_after_it
 }
 
 #[tokio::test]
-async fn only_a_change_that_may_have_been_made_is_unknown_when_no_leader_is_found() {
+async fn without_a_leader_only_possibly_applied_writes_are_unknown() {
     let fake = Fake::start().await;
     let client = fake.client(Duration::from_millis(300));
     for (reason, unknown) in [("UNKNOWN", true), ("NO_QUORUM", false)] {
@@ -101,7 +101,7 @@ async fn only_a_change_that_may_have_been_made_is_unknown_when_no_leader_is_foun
 
 /// Of what any node may answer, the next one is asked long before the one that hangs is given up.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hangs_does_not_hold_up_a_question_that_others_can_answer() {
+async fn hung_node_does_not_block_a_request_that_others_can_serve() {
     let ([silent, other], client) = in_memory(WAIT_TIMEOUT);
     silent.state.lock().silent = true;
     let asked_at = tokio::time::Instant::now();
@@ -112,7 +112,7 @@ async fn a_node_that_hangs_does_not_hold_up_a_question_that_others_can_answer() 
 
 /// A silent leader is doubted after a second, and trying it takes another: the election comes in between.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_elected_while_the_silent_one_is_tried_is_found_at_once() {
+async fn new_leader_is_found_while_a_call_to_the_silent_one_is_pending() {
     let ([silent, next], client) = in_memory(WAIT_TIMEOUT);
     next.state.lock().leader_addr = Some(silent.address.clone());
     let producer = client.raw_queue("q").producer().open().await.unwrap();
@@ -146,7 +146,7 @@ impl Connector for ByName {
 /// The leader's host is lost without a word, and another one gets its name. Everything that was open finds
 /// it, also what asks when the others have found it already; and so it is if nobody else can be asked.
 #[tokio::test]
-async fn everything_follows_a_leader_that_returned_under_its_own_name() {
+async fn all_streams_reconnect_to_a_leader_that_restarts_under_the_same_name() {
     for has_follower in [true, false] {
         let [before, after, follower] = [Fake::start().await, Fake::start().await, Fake::start().await];
         for fake in [&before, &after, &follower] {

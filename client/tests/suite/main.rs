@@ -1,4 +1,4 @@
-//! The client against small servers that keep the protocol's promises and break streams on command.
+//! Tests the client against fake servers that follow the protocol and can break streams on demand.
 
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 

@@ -45,7 +45,7 @@ async fn messages_are_stored_in_order_and_the_session_is_ended() {
 }
 
 #[tokio::test]
-async fn the_window_bounds_what_is_in_flight_and_what_waits_goes_out_in_batches() {
+async fn window_limits_in_flight_messages_and_the_rest_are_batched() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
@@ -68,7 +68,7 @@ async fn the_window_bounds_what_is_in_flight_and_what_waits_goes_out_in_batches(
 }
 
 #[tokio::test]
-async fn a_busy_sender_makes_long_batches_and_lets_them_leave_meanwhile() {
+async fn busy_producer_sends_large_batches_before_its_window_fills() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().window(1000).open().await.unwrap();
     tokio::task::yield_now().await;
@@ -79,7 +79,7 @@ async fn a_busy_sender_makes_long_batches_and_lets_them_leave_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_cut_stream_loses_and_repeats_nothing() {
+async fn broken_stream_causes_no_loss_or_duplicates() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().batch_messages(5).open().await.unwrap();
@@ -103,7 +103,7 @@ async fn a_cut_stream_loses_and_repeats_nothing() {
 }
 
 #[tokio::test]
-async fn a_refused_message_fails_alone_and_the_later_ones_close_the_gap() {
+async fn rejected_message_does_not_fail_later_ones() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
@@ -129,7 +129,7 @@ async fn a_refused_message_fails_alone_and_the_later_ones_close_the_gap() {
 }
 
 #[tokio::test]
-async fn a_holder_that_is_fenced_stops() {
+async fn fenced_producer_stops() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let first = queue.producer().session("mine").open().await.unwrap();
@@ -146,7 +146,7 @@ async fn a_holder_that_is_fenced_stops() {
 
 /// A fenced producer must not get receipts for sequence numbers that its successor used.
 #[tokio::test]
-async fn what_another_holder_stored_is_not_taken_for_ones_own() {
+async fn producer_does_not_mistake_another_producers_writes_for_its_own() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().session("mine").open().await.unwrap();
     fake.state.lock().hold = true;
@@ -163,7 +163,7 @@ async fn what_another_holder_stored_is_not_taken_for_ones_own() {
 }
 
 #[tokio::test]
-async fn without_a_receipt_in_time_the_producer_fails_in_order() {
+async fn receipt_timeout_fails_messages_in_order() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let client = fake.client(Duration::from_millis(300));
@@ -189,7 +189,7 @@ async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason
 
 /// A batch whose receipt was lost is stored even if its retry is rejected; it keeps its sequence numbers.
 #[tokio::test]
-async fn what_is_stored_gets_its_receipt_when_there_is_room_again() {
+async fn stored_message_gets_its_receipt_once_disk_space_returns() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "NO_SPACE").await;
@@ -201,7 +201,7 @@ async fn what_is_stored_gets_its_receipt_when_there_is_room_again() {
 }
 
 #[tokio::test]
-async fn what_is_stored_and_refused_for_good_is_unknown_and_nothing_takes_its_number() {
+async fn permanently_rejected_resend_reports_unknown_and_stops_the_producer() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "UNKNOWN_QUEUE").await;
@@ -216,7 +216,7 @@ async fn what_is_stored_and_refused_for_good_is_unknown_and_nothing_takes_its_nu
 
 /// Checking whether a close succeeded can reopen the session, which must then be closed again.
 #[tokio::test]
-async fn a_close_without_an_answer_leaves_no_session_behind() {
+async fn unanswered_close_does_not_leak_the_session() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     for lose_ends in [1, 2] {
@@ -229,7 +229,7 @@ async fn a_close_without_an_answer_leaves_no_session_behind() {
 }
 
 #[tokio::test]
-async fn a_fenced_holder_cannot_close() {
+async fn fenced_producer_cannot_close_the_session() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let first = queue.producer().session("mine").open().await.unwrap();
@@ -241,7 +241,7 @@ async fn a_fenced_holder_cannot_close() {
 }
 
 #[tokio::test]
-async fn a_close_whose_fate_cannot_be_told_says_so() {
+async fn indeterminate_close_reports_an_unknown_outcome() {
     let fake = Fake::start().await;
     let client = fake.client(Duration::from_millis(400));
     let producer = client.raw_queue("q").producer().open().await.unwrap();
@@ -252,7 +252,7 @@ async fn a_close_whose_fate_cannot_be_told_says_so() {
 
 /// What does not fill a batch waits for more, but not when somebody waits for it.
 #[tokio::test(start_paused = true)]
-async fn messages_wait_for_their_batch_to_fill_as_long_as_they_may() {
+async fn messages_linger_to_fill_a_batch() {
     let ([fake], client) = in_memory(WAIT_TIMEOUT);
     let queue = client.raw_queue("q");
     let linger = Duration::from_millis(300);

@@ -1,4 +1,4 @@
-//! A trace goes on from publish to handle and on to the next queue, by itself or through OpenTelemetry.
+//! Tests trace propagation from publisher to handler to the next queue, with and without OpenTelemetry.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn passed_on(fake: &Fake, from: &RawQueue, to: &Fake, target: RawQueue) ->
 }
 
 #[tokio::test]
-async fn what_a_handler_publishes_belongs_to_the_trace_of_its_message() {
+async fn handler_publishes_inherit_the_message_trace() {
     let (first, second) = (Fake::start().await, Fake::start().await);
     let queues = [&first, &second].map(|fake| fake.client(WAIT_TIMEOUT).raw_queue("q"));
     let [from, to] = queues.clone();
@@ -62,7 +62,7 @@ async fn what_a_handler_publishes_belongs_to_the_trace_of_its_message() {
 }
 
 #[tokio::test]
-async fn spans_of_opentelemetry_go_on_from_queue_to_queue() {
+async fn opentelemetry_context_propagates_across_queues() {
     let exporter = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));

@@ -32,7 +32,7 @@ async fn with_one_message() -> Fake {
 
 /// A handler may panic before it has returned its future, too.
 #[tokio::test]
-async fn a_handler_that_panics_at_once_has_failed_and_the_worker_goes_on() {
+async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| -> Ready<()> { panic!("at once") };
     let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);
@@ -44,7 +44,7 @@ async fn a_handler_that_panics_at_once_has_failed_and_the_worker_goes_on() {
 
 /// Long reasons are cut, so that they are no reason to be refused.
 #[tokio::test]
-async fn the_error_of_a_handler_is_kept_as_far_as_it_fits() {
+async fn long_handler_error_is_truncated() {
     let fake = with_one_message().await;
     let handler = |_: Job<Bytes>| async { Err::<(), _>("no".repeat(200)) };
     let worker = fake.client(WAIT_TIMEOUT).raw_queue("q").worker().start(handler);

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_durations_are_told_as_they_are_typed() {
+    fn errors_show_duration_ranges_in_cli_syntax() {
         let details: Details = [("least", "100"), ("limit", "43200000")].into_iter().collect();
         assert_eq!(range("lease_ms", &details).as_deref(), Some(" (100ms to 12h)"));
         assert_eq!(range("credit", &details), None);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_told_as_the_options_that_they_were() {
+    fn errors_show_field_names_as_cli_options() {
         for (line, field, word) in [
             ("quorate queue create q --lease 1ms", "lease_ms", Some("--lease")),
             ("quorate queue create q --per-key-inflight 2", "per_key_inflight", Some("--per-key-inflight")),

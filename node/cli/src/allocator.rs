@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_keeps_its_bytes_when_it_moves_between_the_allocators() {
+    fn reallocation_across_allocators_preserves_contents() {
         let mut block = vec![7_u8; SMALL_BYTES_MAX];
         block.reserve_exact(1);
         assert!(block.iter().all(|byte| *byte == 7));

@@ -52,7 +52,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn every_setting_that_differs_is_told() {
+    fn every_differing_setting_is_reported() {
         let refused = || {
             Failure::new("the queue \"q\" exists with other settings", "")
                 .because("QUEUE_EXISTS", ("queue", "q"))

@@ -59,7 +59,7 @@ mod tests {
     use quorate_client::Meta;
 
     #[test]
-    fn an_excerpt_ends_where_it_was_asked_to() {
+    fn excerpt_is_truncated_at_the_requested_length() {
         let stored = |position: u64| StoredMessage {
             position,
             published_at_ms: position * 1000,

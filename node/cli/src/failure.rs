@@ -167,7 +167,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn every_kind_has_its_exit_code() {
+    fn each_error_kind_maps_to_its_exit_code() {
         let no_leader = Error::NoLeader { waited: Duration::from_secs(1), answers: Vec::new() };
         let late = Error::OutOfTime { waited: Duration::from_secs(1), last: String::new() };
         let refused = Error::Refused(Refusal {

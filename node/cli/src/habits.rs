@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn each_word_gets_its_advice() {
+    fn each_commonly_mistaken_word_gets_a_hint() {
         for (words, wanted) in HABITS {
             for word in *words {
                 let subcommand = if word.starts_with("--") { "quorate stat q" } else { "quorate" };
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_before_the_subcommand_is_sent_behind_it() {
+    fn option_before_the_subcommand_gets_a_hint_to_move_it() {
         for line in ["quorate -o json queue list", "quorate queue --endpoint x list"] {
             assert!(advice(line).is_some_and(|advice| advice.contains("after the subcommand")), "{line}");
         }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn each_advised_verb_and_option_exists() {
+    fn every_suggested_subcommand_and_option_exists() {
         let root = command();
         let quoted = HABITS.iter().flat_map(|(_, advice)| advice.split('`').skip(1).step_by(2));
         for line in quoted.filter_map(|line| line.strip_prefix("quorate ")) {

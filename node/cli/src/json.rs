@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_are_no_text_stand_under_another_key() {
+    fn binary_data_uses_a_separate_json_key() {
         let mut object = Map::new();
         put_bytes(&mut object, "body", "ä".as_bytes());
         put_bytes(&mut object, "other", &[0xff, 0]);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_one_name_are_all_there() {
+    fn repeated_headers_are_all_kept() {
         let given: [(&str, &[u8]); 5] = [("a", b"1"), ("b", b"2"), ("a", b"3"), ("a", &[0xff]), ("a", b"4")];
         assert_eq!(
             headers(given.into_iter()).to_string(),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_read_as_they_were_written() {
+    fn headers_round_trip_through_json() {
         let given: [(&str, &[u8]); 6] =
             [("a", b"1"), ("a", b"2"), ("a", &[0xff]), ("b_base64", b"/w=="), ("b_base64", &[0]), ("c", b"")];
         let written = headers(given.into_iter());

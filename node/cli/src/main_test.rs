@@ -9,7 +9,7 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
-fn wrong_usage_is_told_from_right() {
+fn parser_accepts_valid_and_rejects_invalid_usage() {
     for right in [
         "quorate queue create q --order total --lease 30s --backoff 1s..60s",
         "quorate publish q hello --key k --header a=b",

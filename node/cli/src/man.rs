@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_kept_from_the_formatter() {
+    fn example_commands_are_escaped_for_roff() {
         let text = examples("Examples:\n  A queue:\n    quorate publish q 'a' \\\n      --key .k\n\nNote.\n");
         let expected = ".SH EXAMPLES\n.PP\n\\&A queue:\n.RS 4\n.nf\n\\&quorate publish q \\(aqa\\(aq \\e\n\\&  \\-\\-key .k\n\
                         .fi\n.RE\n.SH NOTES\n.PP\n\\&Note.\n";

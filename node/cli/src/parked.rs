@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_condition_is_dropped() {
+    fn conflicting_filter_conditions_are_rejected() {
         let of = |texts: [&str; 2]| Which { conditions: texts.map(|text| condition(text).unwrap()).into() };
         assert!(condition("subject=").is_err());
         for texts in [["key=a", "key=b"], ["subject=a", "subject=>"], ["position=1..2", "position=2..3"]] {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_read() {
+    fn parses_filter_conditions() {
         assert_eq!(condition("key=a=b"), Ok(Condition::Key("a=b".into())));
         assert_eq!(condition("position=7"), Ok(Condition::Positions(7, 7)));
         assert_eq!(condition("position=7..9"), Ok(Condition::Positions(7, 9)));

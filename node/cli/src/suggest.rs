@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn likeness() {
+    fn similar_names_are_suggested() {
         let names = ["orders", "order-events", "payments", "q", "orders-2", "Orders"].map(str::to_owned);
         assert_eq!(near("ordres", &names), ["Orders", "orders"]);
         assert_eq!(near("orders-3", &names), ["orders-2", "Orders", "orders"]);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_is_found_in_what_the_cluster_says() {
+    fn unknown_name_is_taken_from_the_error_details() {
         let mut failure = Failure::new("whatever it says", "").because("UNKNOWN_QUEUE", ("queue", "ordres"));
         assert_eq!(unknown(&failure, None).map(|unknown| unknown.name), Some("ordres"));
         failure.ask("did you mean \"orders\"?");

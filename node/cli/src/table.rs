@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_important_columns_go_first() {
+    fn least_important_columns_are_dropped_first() {
         let mut some = table(&["NAME", "ID", "STATE"]).sparing(&["ID", "STATE"]);
         some.add_row(["orders", "12345678", "ready"]);
         assert_eq!(some.text(25), " NAME    ID        STATE\n orders  12345678  ready");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_controls_the_terminal() {
+    fn control_characters_never_reach_the_terminal() {
         let mut some = table(&["KEY"]);
         some.add_row(["a\x1b[31mb\u{9b}2J\nc"]);
         assert_eq!(some.text(80), " KEY\n a·[31mb·2J·c");

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_named_by_its_place_position_and_token() {
+    fn parses_a_lease_as_source_position_and_token() {
         let lease: Lease = "orders/audit:7:12".parse().unwrap();
         assert_eq!((lease.queue.as_str(), lease.subscription.as_str()), ("orders", "audit"));
         assert_eq!((lease.position, lease.token), (7, 12));

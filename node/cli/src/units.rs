@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_and_ranges() {
+    fn parses_durations_and_ranges() {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("7d"), Ok(Duration::from_secs(7 * 86_400)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn times_with_their_zone() {
+    fn parses_timestamps_with_time_zones() {
         let noon = time("2026-12-24T12:00:00Z");
         assert!(noon.is_ok());
         for same in
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn starts() {
+    fn parses_start_positions() {
         assert_eq!(start("earliest"), Ok(Start::Earliest));
         assert_eq!(start("latest"), Ok(Start::Latest));
         assert_eq!(start("17"), Ok(Start::Position(17)));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_the_past_may_be_how_long_ago_it_was() {
+    fn past_time_can_be_given_as_a_duration() {
         let hour = Duration::from_secs(3600);
         let before = now() - hour;
         let ago = past("1h").unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn parses_byte_sizes() {
         assert_eq!(size("100"), Ok(100));
         assert_eq!(size("64KiB"), Ok(65_536));
         assert_eq!(size("10GiB"), Ok(10 << 30));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn for_people() {
+    fn formats_human_readable_sizes_and_times() {
         assert_eq!(bytes_for_people(1023), "1023 B");
         assert_eq!(bytes_for_people(1536), "1.5 KiB");
         assert_eq!(bytes_for_people(1 << 30), "1.0 GiB");

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_have_bounds() {
+    fn watch_interval_is_range_checked() {
         assert_eq!(interval("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(interval("1h"), Ok(Duration::from_secs(3600)));
         for bad in ["99ms", "0", "61m", "orders"] {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_cut_at_the_last_row_and_clears_what_it_does_not_cover() {
+    fn redraw_clips_to_the_screen_and_clears_old_output() {
         let text = String::from_utf8(redrawn(b"a\nb\nc\n", 24, true)).unwrap();
         assert_eq!(text, "\x1b[2J\x1b[H\x1b[?7la\x1b[K\nb\x1b[K\nc\x1b[K\n\x1b[J\x1b[?7h");
         let text = String::from_utf8(redrawn(b"a\nb\nc\n", 3, false)).unwrap();

@@ -142,7 +142,7 @@ mod tests {
 
     /// The console's types are generated from the file.
     #[test]
-    fn the_committed_description_is_current() {
+    fn committed_openapi_spec_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
         if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
             std::fs::write(path, &*DOCUMENT).unwrap();

@@ -336,7 +336,7 @@ mod tests {
     use crate::tables::QueueId;
 
     #[test]
-    fn what_is_written_is_not_remembered_as_it_was() {
+    fn writes_invalidate_cached_lookups() {
         let at = |first: u64| key::chunk(QueueId { namespace: 1, queue: 1 }, first);
         let mut memory = MemoryStore::default();
         let mut rows = Digested::open(&mut memory).expect("a digest");

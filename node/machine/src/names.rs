@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_of_a_name_is_short() {
+    fn long_names_are_truncated_for_display() {
         assert_eq!(shown("a b"), "\"a b\"");
         let long = "ü".repeat(20_000);
         assert!(shown(&long).len() < 120 && shown(&long).ends_with("of 40000 bytes"));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_to_the_rule() {
+    fn names_are_validated() {
         for good in ["a", "A.b_c-9", &"x".repeat(NAME_BYTES_MAX)] {
             assert_eq!(Name::of("queue", good), Ok(Name(good)));
         }

@@ -65,7 +65,7 @@ mod tests {
     use crate::limits::ENTRY_WEIGHT;
 
     #[test]
-    fn what_is_plain_weighs_little_and_what_names_many_messages_weighs_much() {
+    fn command_weight_grows_with_the_number_of_messages() {
         let plain = Op::Publish(Publish { lengths: vec![100; 4096], ..Publish::default() });
         let with_ids =
             Op::Publish(Publish { lengths: vec![100; 4096], attributes: IDENTIFIED, ..Publish::default() });

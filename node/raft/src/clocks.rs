@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_minority_that_is_ahead_decides_nothing() {
+    async fn minority_of_fast_clocks_does_not_set_cluster_time() {
         let (clocks, voters) = (Clocks::default(), [1, 2, 3].into());
         let agreed = |own_ms| clocks.agreed((1, own_ms), &voters);
         clocks.note(9, 9000); // a learner

@@ -27,7 +27,7 @@ impl Cluster {
 }
 
 #[test]
-fn replicas_that_agree_are_left_alone() {
+fn replicas_with_matching_digests_keep_running() {
     let cluster = Cluster::new();
     assert_eq!((cluster.answered(2, 7, WAIT_TIMEOUT), cluster.answered(3, 7, WAIT_TIMEOUT)), (None, None));
     assert_eq!((cluster.0.verdict_on(2), cluster.0.verdict_on(3)), (None, None));
@@ -58,7 +58,7 @@ fn a_leader_that_differs_from_two_others_stops() {
 }
 
 #[test]
-fn without_a_majority_the_followers_stop_after_a_while() {
+fn followers_eventually_stop_if_no_digest_has_a_majority() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     assert_eq!(cluster.answered(2, 8, WAIT_TIMEOUT), None);
@@ -70,7 +70,7 @@ fn without_a_majority_the_followers_stop_after_a_while() {
 }
 
 #[test]
-fn a_learner_has_no_say() {
+fn learner_digest_does_not_count_towards_the_majority() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(4, 8, Duration::ZERO), None);
     assert_eq!(cluster.answered(5, 8, Duration::ZERO), None);
@@ -80,7 +80,7 @@ fn a_learner_has_no_say() {
 }
 
 #[test]
-fn what_was_found_out_is_forgotten() {
+fn divergence_verdict_expires() {
     let cluster = Cluster::new();
     cluster.answered(2, 8, Duration::ZERO);
     cluster.answered(3, 7, Duration::ZERO);
@@ -90,7 +90,7 @@ fn what_was_found_out_is_forgotten() {
 }
 
 #[test]
-fn where_a_leader_stands_is_a_checkpoint_while_nothing_is_written() {
+fn idle_leader_uses_its_current_index_as_a_checkpoint() {
     let cluster = Cluster::new();
     let at = |index| Some(Checkpoint { index, digest: [9; 16] });
     assert_eq!(cluster.0.question(at(AT + 1)), Some(checkpoint(7)));
@@ -100,7 +100,7 @@ fn where_a_leader_stands_is_a_checkpoint_while_nothing_is_written() {
 }
 
 #[test]
-fn who_is_behind_is_asked_for_the_same_index_and_answers_what_it_has() {
+fn lagging_follower_answers_with_a_checkpoint_that_it_has() {
     let behind = Checkpoints::default();
     let index = |answer: Option<Checkpoint>| answer.map(|answer| answer.index);
     assert_eq!(behind.answer(Some(checkpoint(7)), None), None);

@@ -124,7 +124,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_log_stalls_when_something_waits_and_nothing_gets_there() {
+    fn log_is_stalled_when_pending_writes_make_no_progress() {
         let (mut progress, mut now) = (Progress::default(), Instant::now());
         let mut look = |durable: Option<u64>, last: Option<u64>| {
             now += SECOND;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_makes_segments_is_not_stalled() {
+    fn log_creating_segments_is_not_stalled() {
         let (mut progress, mut now) = (Progress::default(), Instant::now());
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
             progress.note_chores(chores);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_stalls_when_its_vote_does_not_get_there() {
+    fn log_is_stalled_when_a_vote_is_not_persisted() {
         let (mut progress, mut now) = (Progress::default(), Instant::now());
         for waited in 0..4 {
             progress.unanswered = Some(now);

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_follow_the_reserve() {
+    fn free_space_levels_are_relative_to_the_reserve() {
         let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| with(free).level());
         use Level::{Fair, Low, Roomy, Short};
         assert_eq!(levels, [Short, Short, Low, Low, Fair, Fair, Roomy, Roomy]);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn new_bytes_need_a_majority_with_room() {
+    fn new_data_requires_a_majority_with_free_space() {
         let (room, short) = (Some(with(500)), Some(with(99)));
         assert_eq!(judge(&[room, room, room], false), Ok(()));
         assert_eq!(judge(&[room, room, short], false), Ok(()), "a minority that is full stops nobody");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_nothing_is_not_counted_and_not_blamed() {
+    fn silent_voter_counts_as_neither_free_nor_full() {
         let (room, short) = (Some(with(500)), Some(with(99)));
         assert_eq!(judge(&[room, short, None], false), Err(vec![2]), "the full one is the other half");
         assert_eq!(judge(&[room, None, None], false), Ok(()), "a quorum is missing, not room");
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_log_counts_as_no_room_and_is_not_what_lacks_it() {
+    fn stalled_voter_counts_as_unavailable_but_is_not_reported_as_full() {
         let (room, short, hung) = (Some(with(500)), Some(with(99)), Some(stalled(500)));
         assert_eq!(judge(&[room, hung, room], false), Ok(()));
         assert_eq!(judge(&[room, hung, short], false), Err(vec![3]));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn while_voters_change_each_set_needs_its_majority() {
+    fn joint_consensus_requires_free_space_in_both_majorities() {
         let reports: BTreeMap<u64, Report> =
             [(1, with(500)), (2, with(500)), (3, with(9)), (4, with(9)), (5, with(9))].into();
         let admit = |sets: &[BTreeSet<u64>]| {
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_follower_that_nobody_needs_is_spared() {
+    fn replication_pauses_for_a_nearly_full_follower_not_needed_for_quorum() {
         let (room, more, less) = (Some(with(500)), Some(with(75)), Some(with(74)));
         assert_eq!(spared(&[room, room, more], &[]), NOBODY);
         assert_eq!(spared(&[room, room, less], &[]), [3]);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn of_those_that_are_nearly_full_a_majority_goes_on() {
+    fn replication_continues_to_a_majority_even_if_nearly_full() {
         let (room, less, hung) = (Some(with(500)), Some(with(49)), Some(stalled(500)));
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[]), [3], "the fullest");
         assert_eq!(spared(&[room, Some(with(20)), Some(with(10))], &[2]), [2], "who is spared already");
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_can_be_spared_whoever_else_is() {
+    fn replication_to_a_nearly_full_learner_can_always_pause() {
         let reports = [(1, with(500)), (2, with(500)), (3, with(9)), (4, with(9))].into();
         let sets = [[1, 2, 3].into()];
         let voters = Voters {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_goes_to_who_is_clearly_better_off() {
+    fn leadership_moves_to_a_node_with_a_clearly_healthier_disk() {
         let up = [1000, 1000, 1000];
         assert_eq!(successor(&[with(500), with(900), with(900)], &up), None, "nobody is in need");
         assert_eq!(successor(&[with(110), with(500), with(500)], &up), Some(2));
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_leader_takes_who_is_not() {
+    fn stalled_leader_picks_a_successor_that_is_not_stalled() {
         let up = [1000, 1000, 1000];
         assert_eq!(successor(&[stalled(500), with(500), with(500)], &up), Some(2));
         assert_eq!(successor(&[stalled(500), stalled(500), with(110)], &up), Some(3));
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_leader_takes_who_is_not_about_to_be() {
+    fn blocked_leader_picks_a_successor_that_is_not_about_to_block() {
         let soon = STALL / 10;
         let waits = |stalled| Report { stalled, ..with(500) };
         let successor = |blocked, others: [Report; 2]| {
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_leader_takes_who_is_not() {
+    fn drained_leader_picks_an_undrained_successor() {
         let up = [1000, 1000, 1000];
         let drained = |free| Report { drained: true, ..with(free) };
         assert_eq!(successor(&[drained(500), with(110), with(500)], &up), Some(3), "the best of the others");
@@ -398,7 +398,7 @@ mod tests {
 
     /// Whoever hands over to another is never handed it back by that one with the same figures.
     #[test]
-    fn leadership_is_not_handed_to_and_fro() {
+    fn leadership_does_not_flap() {
         let drained = |report| Report { drained: true, ..report };
         let figures = [0, 99, 110, 130, 160].map(with).into_iter().chain([0, 110, 500].map(stalled));
         let figures = figures.clone().chain(figures.map(drained));

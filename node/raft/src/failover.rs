@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_host_that_is_away_is_asked_rarely_and_a_process_that_is_gone_is_told_from_it() {
+    async fn probe_backs_off_on_an_unreachable_host_and_ends_on_connection_refused() {
         for away in [ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable, ErrorKind::NotFound] {
             let began = tokio::time::Instant::now();
             let steps = VecDeque::from([(away, 126), (ErrorKind::ConnectionRefused, 1)]);

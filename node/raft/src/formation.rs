@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_node_founds_a_cluster_and_only_if_all_are_new() {
+    fn only_the_first_node_bootstraps_and_only_if_all_nodes_are_new() {
         assert_eq!(by_first(new(), new()).unwrap(), Some(Founding::Found));
         assert_eq!(conclude(&[new(), new(), new()], false).unwrap(), None);
         assert_eq!(by_first(new(), None).unwrap(), None, "one is silent");
@@ -301,7 +301,7 @@ mod tests {
 
     /// The error asks the operator to empty all directories.
     #[test]
-    fn a_cluster_never_began_only_if_every_node_says_that_it_has_stored_nothing() {
+    fn cluster_counts_as_unformed_only_if_every_node_reports_empty_storage() {
         let adopted = || node(2, Some(0));
         assert!(by_first(adopted(), new()).is_err() && by_first(adopted(), node(3, Some(0))).is_err());
         assert_eq!(conclude(&[new(), adopted(), new()], false).unwrap(), None, "the founder may be at it");

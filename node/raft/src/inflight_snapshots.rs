@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_follows_a_snapshot_is_kept_until_a_moment_after_it_has_arrived() {
+    async fn log_after_a_snapshot_is_retained_until_shortly_after_the_transfer() {
         let under_way = Arc::new(InflightSnapshots::default());
         assert_eq!(under_way.oldest(), None);
         let (first, second) = (under_way.begin(70), under_way.begin(90));

@@ -470,7 +470,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_voted_in_a_later_term_sends_no_more() {
+    async fn replication_stops_after_voting_in_a_later_term() {
         let voted_in = AtomicU64::new(3);
         let input = futures::stream::iter(0..9).inspect(|n| {
             voted_in.store(if *n < 4 { 3 } else { 4 }, Ordering::Relaxed);

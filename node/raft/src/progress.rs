@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_gets_on_takes_as_long_as_it_likes_and_work_that_does_not_is_given_up() {
+    async fn work_times_out_only_without_progress() {
         let (deadline, step) = (Duration::from_secs(30), Duration::from_secs(29));
         let progress = Progress::new(deadline);
         let work = async {
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_deadline_that_becomes_shorter_counts_from_then_on() {
+    async fn shortened_deadline_takes_effect_immediately() {
         let (long, short) = (Duration::from_secs(60), Duration::from_secs(5));
         let began = Instant::now();
         let is_short = move || began.elapsed() >= Duration::from_secs(20);

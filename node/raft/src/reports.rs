@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_age() {
+    fn disk_reports_expire() {
         let reports = Reports::default();
         let mut news = reports.news();
         let report = Report { free_bytes: 7, ..Report::default() };
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_leader_is_heard() {
+    fn tracks_the_most_recent_leader() {
         let heard = Heard::default();
         assert!(!heard.within(Duration::MAX));
         heard.note(&vote(3, 1, false));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_figures_and_nodes() {
+    fn no_space_error_lists_nodes_and_sizes() {
         let report = |free_bytes, waiting| Report {
             free_bytes,
             reserve_bytes: 64 << 20,

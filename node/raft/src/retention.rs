@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_kept_for_a_snapshot_on_its_way_up_to_a_bound() {
+    fn log_retention_for_an_in_flight_snapshot_is_bounded() {
         let bound = 1 << 20;
         assert_eq!(kept_for_snapshots(None, 2 * bound, bound), u64::MAX);
         assert_eq!(kept_for_snapshots(Some(70), 2 * bound, bound), 70);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_rate_is_kept_and_a_pause_buys_no_burst() {
+    async fn throttle_holds_its_rate_and_allows_no_burst_after_idling() {
         let mut throttle = Throttle::new(1_000_000);
         for expected_ms in [1000, 950] {
             let began = Instant::now();

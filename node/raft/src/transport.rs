@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn connections_wait_for_a_node_that_has_much_to_do() {
+    async fn listen_backlog_absorbs_a_burst_of_connections() {
         let busy = Tcp.listen("localhost:0".into()).await.unwrap();
         let addr = busy.local_addr().unwrap().to_string();
         let connected = futures::future::join_all((0..400).map(|_| Tcp.connect(addr.clone())));

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_request_is_taken_alone() {
+    async fn oversized_request_is_admitted_alone() {
         let (requests, answers) = sides(MAX);
         assert!(requests.take(1).await);
         assert!(waits(&requests, 9 * HALF).await);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_answers_that_will_not_come() {
+    async fn requests_do_not_wait_for_abandoned_responses() {
         let (requests, answers) = sides(MAX);
         assert!(requests.take(2 * HALF).await);
         let waiting = tokio::spawn(async move { requests.take(1).await });

@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_backups_of_this_cluster_go() {
+    fn pruning_deletes_only_this_clusters_oldest_backups() {
         let names = [
             name_of(3_500, "a-"),
             name_of(2_000, "a-"),

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_member_that_is_gone_holds_up_nobody_and_a_long_round_does_not_count() {
+    fn promotion_skips_dead_learners_and_needs_a_fast_catch_up_round() {
         let (mut rounds, start) = (Rounds::default(), Instant::now());
         let mut look = |at: Duration, last, fifth| {
             rounds.caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))

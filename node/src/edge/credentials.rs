@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schemes_are_read_as_http_has_them() {
+    fn parses_http_authorization_schemes() {
         let secret = |text: &str| Secret::new(text.into());
         assert_eq!(read("bearer abc"), Some(Credentials::Token(secret("abc"))));
         // RFC 7617: the password may have colons, the name has none.

@@ -151,7 +151,7 @@ mod tests {
     use crate::service::reason::Reason;
 
     #[tokio::test]
-    async fn what_is_unanswered_counts_like_what_is_used_and_the_refusal_has_figures() {
+    async fn pending_writes_count_as_used_space_and_the_error_shows_sizes() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
         let room = |free_bytes| FreeSpace {
             free_bytes,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_long_is_let_in_a_few_at_a_time_and_holds_nothing_up_that_is_short() {
+    async fn large_requests_are_throttled_without_blocking_small_ones() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 256 << 20 });
         let waits = async |bytes| {
             tokio::time::timeout(std::time::Duration::from_secs(9), admission.room(bytes)).await.is_err()
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn as_much_waits_as_is_let_in_and_what_comes_then_is_refused() {
+    async fn full_admission_queue_rejects_further_requests() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
         let (half, all) = (1 << 19, 1 << 20);
         let first = admission.room(all).await.expect("it is let in");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_voters_lack_is_told() {
+    async fn no_space_error_reports_the_voters_that_lack_space() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
         let room = FreeSpace { free_bytes: 9, reserve_bytes: 3, bound: Bound::Volume, waiting: false };
         assert!(admission.check_space("n1", room).is_ok());

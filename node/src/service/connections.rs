@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_count_and_not_streams() {
+    fn limit_counts_connections_not_streams() {
         let all = Arc::new(Shares::default());
         let take = |connection, max| all.take("ada".into(), ("clients", connection), max);
         let (first, again, other) = (take(1, 2), take(1, 2), take(2, 2));

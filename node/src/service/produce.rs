@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_sent_again_whole_takes_no_room() {
+    fn only_fully_duplicate_batches_need_no_disk_space() {
         for (first_seq, takes) in
             [(0, true), (3, false), (9, false), (10, true), (11, true), (u64::MAX, true)]
         {

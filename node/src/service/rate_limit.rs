@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_ahead_and_then_as_many_as_may_be() {
+    async fn rate_limit_allows_a_one_second_burst_then_a_steady_rate() {
         let all = Mutex::default();
         let mut taken = 0;
         for _ in 0..10_000 {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_idle_is_forgotten() {
+    async fn idle_users_are_evicted() {
         let all = Mutex::default();
         for at in 0..10_000 {
             let _ = take(&all, &at.to_string(), 1, || Some(9));

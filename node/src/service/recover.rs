@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_has_the_longest_log_goes_on_and_only_without_a_majority() {
+    fn forced_recovery_requires_the_longest_log_and_a_lost_majority() {
         let judge = |tails: &[Option<(u64, u64)>], chosen: usize| {
             let all: Vec<Survivor> = (1..)
                 .zip(tails)

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_clients_do_not_take_is_bounded_and_the_long_has_its_own_room() {
+    async fn unread_responses_are_bounded_and_large_ones_have_a_separate_budget() {
         let send_budget = SendBudget::default();
         let long = all(&send_budget, LONG);
         assert_eq!(long.len() * LONG, LONG_BUDGET_BYTES);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn room_comes_back_when_the_next_is_asked_for_and_nothing_is_kept_meanwhile() {
+    async fn budget_is_released_on_the_next_poll_and_waiters_hold_no_data() {
         let send_budget = SendBudget::default();
         let (sender, mut ready) = Ready::new(1);
         let mut rooms = all(&send_budget, LONG);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_takes_nothing_is_disconnected_while_others_wait_and_only_then() {
+    async fn stalled_reader_is_disconnected_only_when_others_are_waiting() {
         let send_budget = SendBudget::default();
         let taker = || {
             let gone = Arc::new(AtomicBool::new(false));

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_continues_is_no_gap_and_what_does_not_is_one() {
+    fn detects_sequence_gaps() {
         let sequence = Sequence::new(10);
         assert_eq!(sequence.refusal(12), gap(12, 10));
         for fine in [0, 1, 10, 11] {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_refused_batch_everything_is_a_gap_until_it_comes_again() {
+    fn batches_after_a_rejected_one_are_gaps_until_it_is_resent() {
         let sequence = Sequence::new(0);
         for first in [1, 3, 5] {
             sequence.proposed(first, 2);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_over_stays_so() {
+    fn ended_session_stays_ended() {
         let sequence = Sequence::new(4);
         sequence.proposed(5, 1);
         let fenced = Refusal::ProducerFenced { given: 1, current: 2 };

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_are_shared_and_keep_the_order_in_which_they_came() {
+    fn failure_reasons_are_deduplicated_in_order() {
         let long = "x".repeat(REASON_BYTES_MAX + 1);
         let ranges = ["b", "", "a", "b", &long, "a", &long[1..]].map(range).to_vec();
         let numbers = |settle: &command::Settle| -> Vec<u32> {
@@ -156,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn more_ranges_than_may_be_are_not_looked_at() {
+    fn too_many_ranges_are_rejected_up_front() {
         assert!(split(vec![range("r"); SETTLE_REQUEST_RANGES_MAX + 1]).is_err());
         assert!(split(vec![Range { count: SETTLE_REQUEST_MESSAGES_MAX as u32 + 1, ..range("") }]).is_err());
     }
 
     #[test]
-    fn a_large_settle_is_split_and_returns_its_messages_last_and_from_the_back() {
+    fn large_settle_is_split_with_returned_messages_last_in_reverse_order() {
         let of = |first, count, outcome| Range {
             first_position: first,
             first_token: first + 7,

@@ -164,7 +164,7 @@ mod tests {
 
     /// Pinned: it is on disks.
     #[test]
-    fn the_bytes_of_an_identity() {
+    fn identity_encoding_is_stable() {
         let identity = Identity {
             format_version: FORMAT,
             cluster_id: [0xc1; 16],

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_is_taken_from_the_volume() {
+    fn preallocation_allocates_real_disk_blocks() {
         let (dir, preallocation) = open(0);
         let taken = preallocation.take(1000, MANY, || MANY).unwrap();
         assert!(taken.is_whole && taken.bytes >= AHEAD && preallocation.held_bytes() == taken.bytes);
@@ -184,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn holes_that_were_there_are_filled() {
+    fn preallocation_fills_existing_holes() {
         let (dir, preallocation) = open(32 << 20);
         assert_eq!(preallocation.held_bytes(), 32 << 20);
         assert!(blocks(&dir) >= 32 << 20);
     }
 
     #[test]
-    fn on_a_volume_that_is_nearly_full_half_of_what_is_left_is_taken_and_then_nothing() {
+    fn nearly_full_volume_preallocates_half_the_remainder_then_stops() {
         let (_dir, preallocation) = open(0);
         let taken = preallocation.take(1 << 20, MANY, || 4 << 20).unwrap();
         assert_eq!(taken, Taken { bytes: 2 << 20, is_whole: false });
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_file_system_cannot_take_zeros_are_written_behind_the_end() {
+    fn unsupported_preallocation_falls_back_to_appending_zeros() {
         let (dir, preallocation) = open(0);
         preallocation.file.write_all_at(b"abc", 0).unwrap();
         preallocation.fill(3, (2 << 20) + 5).unwrap();

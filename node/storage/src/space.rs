@@ -137,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_left_alone_and_whoever_waits_takes_nothing() {
+    fn writes_are_not_admitted_into_the_reserve_or_while_waiting_for_space() {
         assert!(room(100, 60).admits(40) && !room(100, 60).admits(41) && !room(59, 60).admits(0));
         assert!(!FreeSpace { waiting: true, ..room(100, 60) }.admits(0));
         assert!(room(119, 60).is_short() && !room(120, 60).is_short());
     }
 
     #[test]
-    fn the_tighter_of_two_has_less_above_its_reserve_not_less_at_all() {
+    fn tighter_limit_is_chosen_by_headroom_above_the_reserve() {
         let (disk, quota) = (room(100, 90), FreeSpace { bound: Bound::Quota, ..room(50, 5) });
         assert_eq!((disk.tighter(quota), quota.tighter(disk)), (disk, disk));
         let waiting = FreeSpace { waiting: true, ..quota };
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_told_as_people_read_them() {
+    fn sizes_are_formatted_in_readable_units() {
         let told = room(12 << 20, 64 << 20).to_string();
         assert_eq!(told, "12 MiB free (reserve: 64 MiB) on disk");
         let quota = FreeSpace { bound: Bound::Quota, waiting: true, ..room(1500, 16 << 30) };

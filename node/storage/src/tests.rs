@@ -54,7 +54,7 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn a_new_directory_belongs_to_nobody_until_it_is_given_away() {
+fn new_directory_has_no_identity_until_assigned() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(tmp.path()).unwrap();
     assert_eq!(dir.contents(), Contents::New);
@@ -66,7 +66,7 @@ fn a_new_directory_belongs_to_nobody_until_it_is_given_away() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn data_directory_is_locked_to_one_process() {
     let tmp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(tmp.path()).unwrap();
     assert!(matches!(DataDir::open(tmp.path()), Err(Error::InUse { .. })));
@@ -83,7 +83,7 @@ fn opening_the_log_marks_the_directory_as_used() {
 }
 
 #[test]
-fn one_bad_copy_of_the_identity_heals_and_two_are_corrupt() {
+fn one_corrupt_identity_copy_is_repaired_but_two_are_fatal() {
     let tmp = tempfile::tempdir().unwrap();
     let (a, b) = (tmp.path().join("identity.a"), tmp.path().join("identity.b"));
     let whose = used(tmp.path());
@@ -105,7 +105,7 @@ fn one_bad_copy_of_the_identity_heals_and_two_are_corrupt() {
 }
 
 #[test]
-fn a_newer_identity_is_left_alone() {
+fn identity_in_a_newer_format_is_not_modified() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     for copy in ["identity.a", "identity.b"] {
@@ -121,7 +121,7 @@ fn a_newer_identity_is_left_alone() {
 }
 
 #[test]
-fn a_used_directory_without_its_log_is_amnesia() {
+fn used_directory_without_a_log_is_reported_as_data_loss() {
     for lose in [
         (|p| fs::remove_dir_all(p.join("log"))) as fn(&Path) -> std::io::Result<()>,
         |p| fs::remove_file(p.join("log/owner")),
@@ -146,7 +146,7 @@ fn a_log_without_an_identity_is_not_a_new_directory() {
 }
 
 #[test]
-fn a_log_of_another_node_is_foreign() {
+fn log_from_another_node_is_rejected() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     used(one.path());
     let dir = DataDir::open(two.path()).unwrap();
@@ -156,7 +156,7 @@ fn a_log_of_another_node_is_foreign() {
 }
 
 #[test]
-fn a_truncated_state_is_corrupt_and_no_signal() {
+fn truncated_state_file_reports_corruption_without_crashing() {
     let tmp = tempfile::tempdir().unwrap();
     let data = used_state(tmp.path());
     let claimed = crate::preflight::check(&data).unwrap();
@@ -167,7 +167,7 @@ fn a_truncated_state_is_corrupt_and_no_signal() {
 }
 
 #[test]
-fn a_lost_meta_page_is_corrupt_and_not_the_transaction_before() {
+fn lost_meta_page_reports_corruption_instead_of_rolling_back() {
     let tmp = tempfile::tempdir().unwrap();
     let data = used_state(tmp.path());
     let whole = fs::read(&data).unwrap();
@@ -181,7 +181,7 @@ fn a_lost_meta_page_is_corrupt_and_not_the_transaction_before() {
 }
 
 #[test]
-fn setting_aside_keeps_everything_and_leaves_a_new_directory() {
+fn setting_data_aside_preserves_it_and_resets_the_directory() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     let identity = fs::read(tmp.path().join("identity.a")).unwrap();
@@ -194,7 +194,7 @@ fn setting_aside_keeps_everything_and_leaves_a_new_directory() {
 }
 
 #[test]
-fn discarding_leaves_a_new_directory_also_after_a_crash_on_the_way() {
+fn discard_resets_the_directory_even_if_interrupted_by_a_crash() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     fs::create_dir(tmp.path().join("lost+found")).unwrap();
@@ -216,7 +216,7 @@ fn discarding_leaves_a_new_directory_also_after_a_crash_on_the_way() {
 }
 
 #[test]
-fn what_is_left_on_the_disk_is_asked_of_its_runner() {
+fn free_space_comes_from_the_disk_runner() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -248,7 +248,7 @@ impl DiskRunner for Turning {
 }
 
 #[test]
-fn a_volume_that_became_read_only_is_as_good_as_gone() {
+fn read_only_volume_is_treated_as_lost() {
     runtime().block_on(async {
         let (tmp, turning) = (tempfile::tempdir().unwrap(), Arc::new(Turning::default()));
         let (dir, disk) = (member(tmp.path()), turning.clone() as Arc<dyn DiskRunner>);

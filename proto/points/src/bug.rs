@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bug_is_found_by_its_name_and_breaks_a_promise() {
+    fn every_injected_bug_has_a_name_and_a_violated_guarantee() {
         assert!(Bug::ALL.len() >= 24);
         for bug in Bug::ALL {
             assert_eq!(Bug::from_name(bug.name()), Some(*bug), "{bug:?}");

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_build_of_the_product_has_no_points() {
+    fn production_build_has_no_simulation_hooks() {
         assert!(!buggify("simpoint/lib/any"));
         assert!(Bug::ALL.iter().all(|bug| !planted(*bug)));
         assert_eq!(local_clock_ms(), 0);

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn work_is_spent_once_and_what_is_held_is_let_go() {
+    fn cpu_cost_is_charged_once_and_memory_is_released_on_drop() {
         let scope = install(Rc::new(Only::default()));
         crate::touched(2, 9);
         crate::touched(3, 0);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_probe_answers_until_its_scope_ends() {
+    fn probe_is_active_until_its_scope_ends() {
         let scope = install(Rc::new(Only::default()));
         assert!(crate::buggify("simpoint/probe/this") && !crate::buggify("simpoint/probe/that"));
         assert!(crate::planted(Bug::TimeGoesBack) && !crate::planted(Bug::DedupIgnored));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_value_has_its_class() {
+    fn each_value_maps_to_its_bucket() {
         let meter = Meter::new(250);
         for value in [0, 1, 250, 251, 500, 501, 8_192_000, 8_192_001, u64::MAX >> 8] {
             meter.note(value);

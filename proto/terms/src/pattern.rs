@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_covers_what_it_leaves_nothing_of() {
+    fn pattern_covers_another_only_if_it_matches_all_its_subjects() {
         let cases = [
             (">", "a.>", true),
             ("a.>", "a.>", true),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_mean_nothing_are_refused() {
+    fn invalid_patterns_are_rejected() {
         for bad in ["a..b", ".", "a.>.b", "a*", "a.b>", ">>"] {
             assert!(check(bad).is_err(), "{bad}");
         }

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_from_windows_equals_a_clean_one() {
+    fn windows_text_file_reads_like_a_unix_one() {
         assert_eq!(decode("\u{feff}ä\r\nb\rc\r\n".as_bytes()).unwrap(), "ä\nb\rc\n");
         assert_eq!(without_line_end(b"a\r\n"), b"a");
         assert_eq!(without_line_end(b"a\r"), b"a\r");
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_named() {
+    fn error_names_an_unsupported_encoding() {
         for utf16 in [&b"\xFF\xFEa\0"[..], b"\xFE\xFF\0a", b"a\0b\0", b"\0a\0b"] {
             assert!(matches!(decode(utf16), Err(Error::Utf16)), "{utf16:?}");
         }

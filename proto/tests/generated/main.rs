@@ -1,7 +1,8 @@
-//! `descriptors.txt` and `generated/` are what the .proto files say. `QUORATE_GOLDEN=write` writes them.
+//! Checks that `descriptors.txt` and `generated/` match the .proto files. `QUORATE_GOLDEN=write` updates
+//! them.
 //!
-//! The code is kept, so that a program with the client builds no protobuf compiler. The text lists the wire
-//! as released: lines are added to it, and never removed, not even by `QUORATE_GOLDEN=write`.
+//! Generated code is committed so that users of the client need no protobuf compiler. `descriptors.txt`
+//! records the released schema, so updates only ever add lines.
 
 mod code;
 mod wire;
@@ -17,7 +18,7 @@ fn writes() -> bool {
 }
 
 #[test]
-fn the_wire_is_what_is_written_down() {
+fn wire_schema_matches_the_recorded_descriptors() {
     let wire = wire::text(&code::descriptors());
     let kept = fs::read_to_string(TEXT).expect("the golden file is there");
     let gone: Vec<&str> = kept.lines().filter(|line| !wire.lines().any(|other| other == *line)).collect();
@@ -29,7 +30,7 @@ fn the_wire_is_what_is_written_down() {
 }
 
 #[test]
-fn the_code_is_that_of_the_proto_files() {
+fn generated_code_matches_the_proto_files() {
     if writes() {
         code::generate(Path::new(CODE)).expect("the code can be written");
     }

@@ -1,5 +1,4 @@
-//! The wire as text, a line for each call, field and value: `descriptors.txt` keeps it, so that no change of
-//! it goes unseen.
+//! Renders the wire schema for `descriptors.txt`, with one line per RPC, field and enum value.
 
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_read_ahead_comes_in_order_and_the_end_after_it() {
+    async fn read_ahead_data_is_returned_in_order_before_eof() {
         let (mut there, here) = tokio::io::duplex(8);
         let mut here = Ahead::new(here);
         let sent: Vec<u8> = (0..200).collect();

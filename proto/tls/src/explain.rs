@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_explained_as_types_and_as_words() {
+    fn tls_errors_are_explained_from_their_type_or_text() {
         let typed = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let wrapped = io::Error::new(io::ErrorKind::InvalidData, typed);
         assert!(explain(&wrapped).is_some_and(|why| why.contains("authority")));

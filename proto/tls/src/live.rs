@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_changes_is_read_again_and_what_is_damaged_is_not_taken() {
+    async fn changed_files_are_reloaded_unless_corrupt() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("number");
         std::fs::write(&path, "7").expect("written");

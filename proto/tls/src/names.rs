@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_taken_apart_as_they_are_made() {
+    fn certificate_names_round_trip() {
         assert_eq!(node(&of_node("shop", "n1")), Some(("shop", "n1")));
         assert_eq!(user(&of_user("shop", "ada")), Some(("shop", "ada")));
         assert_eq!((node(&of_user("shop", "ada")), user(&of_node("shop", "n1"))), (None, None));

@@ -1,4 +1,4 @@
-//! Who is let in, and by whom one lets oneself be served: each pair shakes hands over memory.
+//! Tests which certificates clients and servers accept, using in-memory TLS handshakes.
 
 use std::fs;
 use std::io;
@@ -70,7 +70,7 @@ async fn user_at(acceptor: &Acceptor, connector: &Connector) -> Result<Option<St
 }
 
 #[tokio::test]
-async fn members_accept_members_of_their_cluster_alone() {
+async fn members_accept_only_peers_from_their_own_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let (own, other) = (Authority::new(dir.path(), "own"), Authority::new(dir.path(), "other"));
     let member = |authority: &Authority, name: &str, cluster: &str, until: i32| {
@@ -98,7 +98,7 @@ async fn members_accept_members_of_their_cluster_alone() {
 }
 
 #[tokio::test]
-async fn clients_know_their_servers_and_need_a_certificate_where_one_is_asked_for() {
+async fn clients_verify_servers_and_need_a_certificate_when_required() {
     let dir = tempfile::tempdir().expect("a directory");
     let (own, other) = (Authority::new(dir.path(), "own"), Authority::new(dir.path(), "other"));
     let server = own.issue("server", None, 2999);
@@ -118,7 +118,7 @@ async fn clients_know_their_servers_and_need_a_certificate_where_one_is_asked_fo
 }
 
 #[tokio::test]
-async fn a_certificate_names_a_user_of_its_own_cluster_alone() {
+async fn user_certificate_is_valid_only_for_its_own_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let own = Authority::new(dir.path(), "own");
     let server = own.issue("server", None, 2999);
@@ -136,7 +136,7 @@ async fn a_certificate_names_a_user_of_its_own_cluster_alone() {
 }
 
 #[test]
-fn a_key_that_everybody_may_read_is_refused() {
+fn world_readable_private_key_is_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     let identity = Authority::new(dir.path(), "own").issue("server", None, 2999);
     fs::set_permissions(&identity.key, fs::Permissions::from_mode(0o644)).expect("an own file");

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_than_a_bound_is_seen_and_one_long_piece_alone_is_not() {
+    fn detects_excess_memory_but_allows_one_oversized_item() {
         let bounds = Bounds { admitted: 100 * KIB };
         let found = |component, most, single| {
             let mut report = Report::default();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_does_too_much_is_seen() {
+    fn detects_an_entry_over_the_work_limit() {
         let mut report = Report::default();
         entry(7, ENTRY_ROWS_MAX, Duration::ZERO, &mut report);
         assert_eq!(report.found(), 0);

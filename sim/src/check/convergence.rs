@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_counts() {
+    fn detects_missing_changed_and_extra_rows() {
         let reference = store(&[(b"a", b"1"), (b"b", b"2")]);
         let found = |other: MemoryStore| {
             let mut report = Report::default();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_stay_behind_or_know_other_members_are_seen() {
+    fn detects_lagging_nodes_and_differing_membership() {
         let node = |node, applied, member| Arrived { node, applied: Some(applied), membership: vec![member] };
         let found = |nodes: &[Arrived]| {
             let mut report = Report::default();

@@ -121,12 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_was_judged_is_one() {
+    fn fully_checked_run_has_no_coverage_shortfall() {
         assert_eq!(judged().shortfall(MINUTE), None);
     }
 
     #[test]
-    fn each_way_of_not_being_judged_is_told() {
+    fn each_coverage_shortfall_is_reported() {
         type Take = fn(&mut Judged);
         let ways: [(Take, &str); 9] = [
             (|judged| judged.finished = false, "did not come to its end"),
@@ -148,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn who_worked_for_a_moment_need_not_have_done_much() {
+    fn short_run_needs_no_minimum_coverage() {
         let little = Judged { writes: 0, deliveries: 0, reads: 1, ..judged() };
         assert_eq!(little.shortfall(Duration::from_secs(5)), None);
     }
 
     #[test]
-    fn only_answers_with_a_witness_end_the_work() {
+    fn only_checkable_responses_count_towards_minimum_coverage() {
         let mut story = Story::default();
         for n in 1..=20 {
             story.published(1, n, n);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_checks_look_at_is_counted() {
+    fn counts_the_inputs_of_each_check() {
         let mut story = Story::default();
         story.create(true);
         story.published(1, 7, 1);

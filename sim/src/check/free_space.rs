@@ -66,7 +66,7 @@ mod tests {
     use crate::history::{OpId, Who};
 
     #[test]
-    fn only_what_was_begun_and_done_in_a_shortage_counts() {
+    fn only_publishes_entirely_within_a_space_shortage_are_violations() {
         let who = Some(Who { client: 0, life: 1, actor: 0 });
         let at = Duration::from_secs;
         let found = |from: u64, to: u64| {

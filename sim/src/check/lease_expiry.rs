@@ -114,14 +114,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_handed_out_after_its_end_is_seen() {
+    fn detects_delivery_after_lease_expiry() {
         assert_eq!(found(LEASE_MS, 1), (1, Vec::new()));
         let (judged, found) = found(LEASE_MS * 10 / 9 + 301, 1);
         assert!(judged == 1 && found[0].contains("was over at"), "{found:?}");
     }
 
     #[test]
-    fn what_comes_again_may_have_been_extended() {
+    fn accepts_a_redelivered_lease_that_may_have_been_extended() {
         assert_eq!(found(LEASE_MS * 9, 2), (1, Vec::new()));
     }
 }

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_entries_again_are_fine() {
+    fn accepts_reapplied_identical_entries() {
         let mut told = told();
         told.apply(1, 1, 0, 0, None, 0);
         told.apply(1, 1, 3, 1, Some(b"b"), 2); // after a snapshot
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn another_entry_another_term_and_another_state_are_seen() {
+    fn detects_a_differing_entry_term_or_state() {
         type Act = fn(&mut Told);
         let cases: [(Act, &str); 6] = [
             (|told| told.apply(1, 1, 2, 1, Some(b"x"), 1), "another entry at 2"),

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_used_twice_is_seen() {
+    fn detects_a_reused_member_id() {
         let found = |seen: &[(u64, u8)]| {
             let (mut ids, mut report) = (Ids::default(), Report::default());
             seen.iter()

@@ -219,7 +219,7 @@ mod tests {
     use crate::history::{Answer, Call, Who};
 
     #[test]
-    fn what_nodes_and_clients_tell_comes_together() {
+    fn checker_combines_node_reports_and_client_history() {
         let history = Rc::new(History::default());
         let mut checker = Checker::new(Rc::clone(&history));
         let entry = Batch::new(7, vec![Op::Tick(Tick {}).into()]).encode();

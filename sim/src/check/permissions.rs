@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_granted_is_permitted() {
+    fn commands_require_a_matching_grant() {
         let grant = |pattern: &str, permission: Permission| Grant {
             namespace: "*".into(),
             pattern: pattern.into(),

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_that_are_not_the_messages_are_seen() {
+    fn detects_a_copy_that_differs_from_its_source() {
         assert_eq!([found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])], [0; 3]);
         assert_eq!([found(&["1", "1"]), found(&["2"]), found(&["1", "3"])], [1; 3]);
         assert_eq!(found(&["1", "2", "3", "3"]), 1);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_the_states_that_follow_from_it_is_fine() {
+    fn accepts_states_that_match_the_log() {
         let (mut written, mut replay) = (written(), Replay::default());
         assert_eq!(found(&mut written, &mut replay), Vec::<&str>::new());
         assert!(replay.is_complete(&written.log) && *replay.store() == written.store);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn another_state_than_the_log_s_is_seen() {
+    fn detects_a_state_that_differs_from_the_replay() {
         let (mut written, mut replay) = (written(), Replay::default());
         let entry = quorate_machine::command::Batch::new(1, vec![create("r").into()]).encode();
         written.apply(Duration::from_millis(3), 3, Some(&entry), [9; 16]);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_does_otherwise_than_the_model_is_seen() {
+    fn detects_a_state_machine_that_differs_from_the_model() {
         let (mut written, mut replay) = (written(), Replay::default());
         found(&mut written, &mut replay);
         // The machine has forgotten a queue that the model knows.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_state_and_an_unreadable_entry_are_seen() {
+    fn detects_an_invalid_state_and_an_unreadable_entry() {
         let (mut written, mut replay) = (written(), Replay::default());
         found(&mut written, &mut replay);
         let rows = replay.store.rows().skip(1).map(|(key, value)| (key.to_vec(), value.clone()));

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn two_messages_for_a_time_are_seen() {
+    fn detects_a_schedule_firing_twice_for_one_due_time() {
         let (done, mut report) = (Ok(Reply::Transacted(Transacted::default())), Report::default());
         let mut scheduled = Scheduled::default();
         scheduled.add(1, &published(1000), &done);

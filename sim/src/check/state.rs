@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn standing_and_going_on_is_fine() {
+    fn accepts_unchanged_or_advancing_node_state() {
         let none: Vec<&str> = Vec::new();
         assert_eq!(found(|watch, report| watch.look(0, good(), AT, report)), none);
         let later = Seen { term: 5, leader: None, purged: Some(5), ..good() };
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_life_may_show_less_and_the_same_life_not() {
+    fn node_state_may_regress_only_after_a_restart() {
         let less = Seen { flushed: Some(4), applied: Some(4), ..good() };
         let less_in = |life| {
             found(|watch, report| {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_goes_back_within_a_term_is_seen() {
+    fn detects_a_leader_id_decreasing_within_a_term() {
         let leader = good().leader.expect("there is one");
         let higher = Seen { leader: Some(leader + 1), ..good() };
         assert_eq!(found(|watch, report| watch.look(0, higher, AT, report)), Vec::<&str>::new());
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_out_of_order_are_seen() {
+    fn detects_inconsistent_log_indexes() {
         let purged = Seen { purged: Some(6), ..good() };
         assert_eq!(found(|watch, report| watch.look(1, purged, AT, report)), [MARKS]);
         let flushed = Seen { flushed: Some(10), ..good() };
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_goes_back_is_seen() {
+    fn detects_time_moving_backwards() {
         let times = |first, second| {
             found(|watch, report| {
                 watch.time(0, first, AT, report);

@@ -139,7 +139,7 @@ mod tests {
 
     /// Wherever a read ends.
     #[test]
-    fn the_place_of_the_disks_is_cut_out() {
+    fn disk_paths_are_stripped() {
         let text = b"at /a/b/x and /a/b/y, not /a/c".as_slice();
         for size in 1..text.len() {
             let (mut into, mut from) = (Vec::new(), text);

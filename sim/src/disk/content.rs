@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_file_has_each_sector_as_it_was_or_as_it_was_to_be() {
+    fn each_sector_of_a_torn_file_is_either_old_or_new() {
         let mut content = Content::default();
         content.pending.push(Change::Put(0, vec![1; 4 * SECTOR]));
         content.settle();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_behind_the_bytes_is_zeros_up_to_the_length() {
+    fn file_is_zero_padded_to_its_length() {
         let mut file = Bytes::default();
         file.resize(1 << 40);
         assert_eq!((file.bytes.len(), file.len), (0, 1 << 40));

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_is_cut_short_where_the_room_ends_and_what_is_there_takes_none() {
+    fn write_is_truncated_when_space_runs_out_and_overwrites_need_none() {
         let space = Space::default();
         assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
         space.leave(10_000);

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::{CLOCK_OFF_MS_MAX, ClockFault, Fault, Kind, Plan};
 
 #[test]
-fn a_seed_has_one_plan() {
+fn same_seed_gives_the_same_fault_plan() {
     for seed in 0..200 {
         let plan = Plan::from_seed(seed, 60);
         assert_eq!(plan, Plan::from_seed(seed, 60));
@@ -13,7 +13,7 @@ fn a_seed_has_one_plan() {
 }
 
 #[test]
-fn never_is_more_than_a_minority_damaged() {
+fn plan_damages_at_most_a_minority() {
     let mut damaged_somewhere = 0;
     for seed in 0..10_000 {
         let plan = Plan::from_seed(seed, 60);
@@ -27,7 +27,7 @@ fn never_is_more_than_a_minority_damaged() {
 }
 
 #[test]
-fn what_is_left_out_changes_nothing_else() {
+fn omitting_a_fault_leaves_the_rest_of_the_plan_unchanged() {
     for seed in 0..300 {
         let plan = Plan::from_seed(seed, 60);
         let odd: BTreeSet<usize> = plan.faults.iter().map(|s| s.number).filter(|n| n % 2 == 1).collect();
@@ -58,7 +58,7 @@ fn faults_end_in_time_and_clocks_stay_within_bounds() {
 }
 
 #[test]
-fn every_kind_and_every_size_comes_up_and_some_seeds_are_healthy() {
+fn seeds_cover_all_fault_kinds_cluster_sizes_and_fault_free_runs() {
     let (mut kinds, mut sizes, mut healthy) = (BTreeSet::new(), BTreeSet::new(), 0);
     for seed in 0..2000 {
         let plan = Plan::from_seed(seed, 60);

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_known_again() {
+    fn generated_body_is_recognized() {
         for (number, bytes) in [(1, 16), (2, 17), (105, 40), (9, 65_536), (10, 3)] {
             let made = message("q", number, bytes);
             assert_eq!(check("q", &made.value, &made.meta), (number, bytes.max(BYTES_MIN)));
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_message_is_not() {
+    fn corrupt_body_is_rejected() {
         let made = message("q", 15, 100);
         assert_eq!(check("q", &made.value.slice(..99), &made.meta), (15, 0), "cut off");
         assert_eq!(check("q", &made.value, &Meta::default()), (15, 0), "without its key");

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_error_that_says_so_means_that_nothing_happened() {
+    fn only_definite_errors_are_recorded_as_having_no_effect() {
         let closed = || Error::Closed("producer");
         let waited = Duration::from_secs(1);
         for (error, is) in [

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn last_seq_tells_what_was_stored() {
+    fn last_sequence_number_resolves_unknown_sends() {
         let mut outbox = outbox(&[Fate::Stored, Fate::Out, Fate::Open, Fate::Open]);
         assert!(outbox.has_open());
         let told = outbox.opened(12);
@@ -115,21 +115,21 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_not_the_one_that_was_left_tells_nothing() {
+    fn inconsistent_sequence_number_indicates_a_different_session() {
         assert_eq!(outbox(&[Fate::Stored, Fate::Open]).opened(10), Told::Foreign, "a receipt and no message");
         assert_eq!(outbox(&[Fate::Open]).opened(12), Told::Foreign, "more than was sent");
         assert_eq!(outbox(&[Fate::Open]).opened(0), Told::Foreign, "begun anew");
     }
 
     #[test]
-    fn a_closed_session_begins_anew() {
+    fn closing_a_session_resets_the_outbox() {
         let mut outbox = outbox(&[Fate::Stored]);
         outbox.closed();
         assert_eq!(outbox.opened(0), Told::Resolved { stored: vec![], again: vec![] });
     }
 
     #[test]
-    fn a_late_answer_changes_nothing() {
+    fn late_response_is_ignored() {
         let mut outbox = outbox(&[Fate::Open]);
         outbox.opened(10);
         outbox.push(letter(7));

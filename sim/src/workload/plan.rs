@@ -427,14 +427,14 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_follows_from_its_seed() {
+    fn same_seed_gives_the_same_workload_plan() {
         let made = |seed| format!("{:?}", WorkloadPlan::from_seed(&mut Rng::new(seed, "workload")));
         assert_eq!(made(1), made(1));
         assert_ne!(made(1), made(2));
     }
 
     #[test]
-    fn plans_stay_within_what_the_product_takes() {
+    fn plans_stay_within_server_limits() {
         for plan in plans() {
             assert!((1..=4).contains(&plan.queues.len()) && (1..=4).contains(&plan.hosts.len()));
             assert!(plan.queues.iter().all(|q| (100..=30_000).contains(&q.lease_ms)));
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn every_sort_of_plan_comes_up() {
+    fn seeds_cover_every_kind_of_workload_plan() {
         let any = |is: &dyn Fn(&WorkloadPlan) -> bool| plans().any(|plan| is(&plan));
         let producer = |is: &dyn Fn(&ProducerPlan) -> bool| {
             any(&|plan| plan.actors.iter().any(|a| matches!(&a.role, Role::Producer(p) if is(p))))

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drift_changes_the_rate_and_never_the_time() {
+    fn setting_drift_changes_the_clock_rate_without_a_jump() {
         let clock = HostClock::default();
         let at = |seconds| clock.advance(Duration::from_secs(seconds));
         clock.set_offset(-500);

@@ -84,7 +84,7 @@ mod tests {
     use super::Reach;
 
     #[test]
-    fn only_a_reachable_host_without_a_listener_refuses() {
+    fn only_a_reachable_host_without_a_listener_refuses_connections() {
         let reach = Reach::default();
         assert!(reach.refuses(0, 1, 7400));
         reach.set_listening(1, 7400, true);

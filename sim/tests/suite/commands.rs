@@ -14,8 +14,8 @@ pub fn tests() -> Vec<Trial> {
         // With 20 seeds, a sweep also fails if a check never had any input.
         slow_test("sweep::every_check_has_input", || sim_ok("sweep --seeds 0..20 --seconds 30")),
         test("commands::a_wrong_command_line_is_refused", a_wrong_command_line_is_refused),
-        test("commands::a_plan_can_be_read_and_left_out_in_part", a_plan_can_be_read_and_left_out_in_part),
-        test("commands::a_failing_seed_is_made_smaller", a_failing_seed_is_made_smaller),
+        test("commands::plan_can_be_printed_and_faults_omitted", plan_can_be_printed_and_faults_omitted),
+        test("commands::failing_seed_is_minimised", failing_seed_is_minimised),
         slow_test("commands::the_documented_commands_work", the_documented_commands_work),
     ];
     for line in listed(include_str!("../../regressions.txt")) {
@@ -49,7 +49,7 @@ fn a_wrong_command_line_is_refused() {
     }
 }
 
-fn a_plan_can_be_read_and_left_out_in_part() {
+fn plan_can_be_printed_and_faults_omitted() {
     let faults =
         |plan: &str| plan.lines().filter(|line| line.contains(" to ") && line.contains(": ")).count();
     let whole = sim_ok("run --seed 3 --plan --profile plain faults=crash");
@@ -61,7 +61,7 @@ fn a_plan_can_be_read_and_left_out_in_part() {
     );
 }
 
-fn a_failing_seed_is_made_smaller() {
+fn failing_seed_is_minimised() {
     let output =
         sim("minimise --seed 0 --seconds 5 --plant nondeterministic-apply --profile plain faults=clock");
     assert!(matches!(output.status.code(), Some(10..=12)), "{}", text(&output));

@@ -1,4 +1,4 @@
-//! One `quorate` command, run to its end or until somebody ends it.
+//! Runs a `quorate` command to completion or in the background.
 
 use std::fs::File;
 use std::io::{Seek, Write};

@@ -1,4 +1,4 @@
-//! `quorate dev`, running.
+//! Manages a `quorate dev` process.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Disks that are small, or that stall.
+//! Provides small or stalling disks for tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};

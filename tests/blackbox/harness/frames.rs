@@ -1,4 +1,4 @@
-//! HTTP/2 written by hand, for what no library sends.
+//! Builds raw HTTP/2 frames that client libraries would not send.
 
 use std::io::{self, Write};
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
-//! What clients have seen of a cluster, and whether it keeps the promises.
+//! Records what clients observed and checks it against the guarantees.
 //!
 //! Publishers send numbered orders, each under its own key. Workers acknowledge an order and publish it to a
-//! second queue in one transaction. A reader asks for the last position.
+//! second queue in one transaction. A reader polls the last position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -124,7 +124,7 @@ impl History {
 }
 
 #[test]
-fn each_broken_promise_is_found() {
+fn detects_each_kind_of_guarantee_violation() {
     let at = |second| Duration::from_secs(second)..Duration::from_millis(second * 1000 + 1);
     let good = History {
         publishes: (1..=2).map(|n| (at(2 * n), (0, n), Outcome::At(n))).collect(),

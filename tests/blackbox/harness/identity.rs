@@ -1,5 +1,4 @@
-//! The identity file, read and forged without the program's own code: its layout and its checksum are pinned
-//! here.
+//! An independent reader and writer of the node identity file, which pins its layout and checksum.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Clients that work through whatever happens to a cluster, and write a [`History`].
+//! Clients that keep running through cluster faults and record a [`History`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
-//! What the tests stand on: clusters of real processes, commands that are run to their end, and patience with
-//! a limit.
+//! The test harness: clusters of real processes, command runners and polling with deadlines.
 
 mod cluster;
 mod command;

@@ -1,5 +1,5 @@
-//! A node that reads and writes one more version than `quorate`. Its formats are the same but for their
-//! number: the test of upgrades has no other release to run yet.
+//! A node binary that stands in for a future release in upgrade tests. It supports one more format version,
+//! which differs only in its number.
 
 use clap::Parser;
 use quorate_machine::Versions;

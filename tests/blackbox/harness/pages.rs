@@ -1,4 +1,4 @@
-//! Pages that are held against what happens: their fenced blocks, and the commands among them run as written.
+//! Extracts code blocks from Markdown pages and runs the commands in them.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! A PostgreSQL of a test's own.
+//! Starts a private PostgreSQL server for a test.
 
 use std::path::{Path, PathBuf};
 

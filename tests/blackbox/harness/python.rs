@@ -1,4 +1,4 @@
-//! Environments of Python, in the target directory.
+//! Creates Python virtual environments in the target directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};

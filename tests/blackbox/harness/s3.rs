@@ -1,4 +1,4 @@
-//! A server of S3's protocol on loopback: moto.
+//! Runs moto, a mock S3 server, on loopback.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

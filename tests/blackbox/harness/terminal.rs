@@ -1,4 +1,4 @@
-//! A command on a terminal of its own: what a person would see.
+//! Runs a command in a pseudo-terminal and captures its output.
 
 use std::fs::File;
 use std::io::Read as _;

@@ -1,4 +1,4 @@
-//! The tree of verbs, as `--help` shows it.
+//! Discovers the subcommand tree from `--help` output.
 
 use super::{Command, Output};
 

@@ -1,4 +1,4 @@
-//! Calls of gRPC as bytes, for what the generated client does not send.
+//! Sends gRPC requests as raw bytes, for input that the generated client cannot produce.
 
 use bytes::Bytes;
 use futures::StreamExt as _;

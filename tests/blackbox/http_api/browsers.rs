@@ -1,10 +1,10 @@
-//! What a browser can and cannot be made to do.
+//! Tests browser security: cross-site requests, CORS, session cookies and stored markup.
 
 use super::{admin_token, api_of, single, stats, with_token};
 use crate::harness::Cluster;
 
 #[test]
-fn an_open_cluster_rejects_other_sites_on_every_node() {
+fn cluster_without_auth_rejects_cross_site_requests_on_every_node() {
     let cluster = Cluster::start(3, &["--http-hosts", "queue.test"]);
     api_of(&cluster, cluster.leader()).ok("PUT /v1/queues/q", "");
     for node in [cluster.leader(), cluster.follower()] {

@@ -134,6 +134,6 @@ fn each_request_takes_effect_once_and_keys_stay_in_order() {
 
 #[test]
 #[ignore = "full tier: slow"]
-fn the_same_holds_while_twenty_leaders_are_killed() {
+fn requests_stay_exactly_once_and_ordered_across_twenty_failovers() {
     run(20);
 }

@@ -1,4 +1,4 @@
-//! `Idempotency-Key`.
+//! Tests the `Idempotency-Key` header.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::harness::{s, until};
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
 #[test]
-fn a_repeat_gets_the_first_response_although_it_would_now_be_rejected() {
+fn retry_gets_the_original_response_even_if_now_invalid() {
     let (cluster, api) = single(&[], r#"{"max_length":1}"#);
     let (a, b) = (api.header("Idempotency-Key: a"), api.header("Idempotency-Key: b"));
     let (first, again) = (a.call(PUBLISH, "x"), a.call(PUBLISH, "x"));
@@ -30,7 +30,7 @@ fn a_repeat_gets_the_first_response_although_it_would_now_be_rejected() {
 }
 
 #[test]
-fn each_user_has_its_own_keys_and_gains_no_permission() {
+fn idempotency_keys_are_per_user_and_grant_no_access() {
     let (_cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let may_publish = json!([{ "namespace": "default", "pattern": "q", "permissions": ["publish"] }]);
@@ -51,7 +51,7 @@ fn each_user_has_its_own_keys_and_gains_no_permission() {
 }
 
 #[test]
-fn a_key_is_forgotten_after_the_window() {
+fn idempotency_key_expires_after_its_window() {
     let (_cluster, api) = single(&["--idempotency-window", "1s"], "");
     let keyed = api.header("Idempotency-Key: a");
     keyed.ok(PUBLISH, "x");
@@ -63,7 +63,7 @@ fn a_key_is_forgotten_after_the_window() {
 }
 
 #[test]
-fn keys_hold_beyond_the_receipts_of_one_session_and_when_they_race() {
+fn idempotency_holds_past_the_session_receipt_limit_and_under_races() {
     let (_cluster, api) = single(&[], "");
     let requests = (0..4200).map(|nth| (vec![format!("Idempotency-Key: {}", nth / 2)], "x".to_owned()));
     let receipts = api.post_all("/v1/queues/q/messages", requests);

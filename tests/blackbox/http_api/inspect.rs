@@ -1,4 +1,4 @@
-//! What operators look at: lists, searches, parked messages, rates and streams.
+//! Tests the inspection endpoints: lists, searches, parked messages, rates and streams.
 
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ fn a_selection_by_reason_affects_exactly_what_its_dry_run_counts() {
 }
 
 #[test]
-fn a_search_pages_through_its_matches_and_cuts_bodies_between_characters() {
+fn search_paginates_and_truncates_bodies_at_character_boundaries() {
     let (_cluster, api) = single(&[], "");
     publish(&api, (1..=100).map(|nth| json!({ "body": format!("é{nth}"), "key": (nth % 40).to_string() })));
     let page = api.get(&format!("{SUB}/messages?key=7&count=2&max_body_bytes=1"));
@@ -78,7 +78,7 @@ fn queues_are_filtered_sorted_and_paged_on_the_server() {
 }
 
 #[test]
-fn the_history_shows_what_was_published() {
+fn rate_history_reflects_publishes() {
     let (_cluster, api) = single(&[], "");
     until("a rate", s(60), || {
         api.ok("POST /v1/queues/q/messages", "x");

@@ -58,7 +58,7 @@ fn hostile_bodies_are_rejected_in_bounded_memory() {
 }
 
 #[test]
-fn the_largest_message_passes_a_follower_both_ways() {
+fn largest_message_round_trips_through_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     api.ok("PUT /v1/queues/q", "");
@@ -69,7 +69,7 @@ fn the_largest_message_passes_a_follower_both_ways() {
 }
 
 #[test]
-fn stalled_requests_are_cut_off_and_hold_up_nobody() {
+fn stalled_requests_time_out_without_blocking_others() {
     let cluster = Cluster::start(3, &[]);
     let nodes = [cluster.leader(), cluster.follower()];
     let api = api_of(&cluster, nodes[1]);
@@ -84,7 +84,7 @@ fn stalled_requests_are_cut_off_and_hold_up_nobody() {
 }
 
 #[test]
-fn long_polls_count_as_client_connections_and_leave_the_probes_alone() {
+fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
     let (cluster, api) = single(&["--client-connections-max", "80"], "");
     let (node, poll) = (&cluster.nodes()[0], head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#);
     let mut polls = Vec::new();
@@ -99,7 +99,7 @@ fn long_polls_count_as_client_connections_and_leave_the_probes_alone() {
 }
 
 #[test]
-fn quotas_and_the_audit_log_hold_through_a_follower() {
+fn quotas_and_auditing_apply_through_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());
     let admin = with_token(&api, &admin_token(&api));

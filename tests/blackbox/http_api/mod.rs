@@ -1,11 +1,11 @@
 //! The HTTP API and the console, on real processes.
 
 mod browsers;
+mod external_suites;
 mod failover;
 mod idempotency;
 mod inspect;
 mod limits;
-mod outside;
 mod page;
 mod permissions;
 mod publish;

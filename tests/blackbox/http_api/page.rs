@@ -5,7 +5,7 @@ use crate::harness::pages::{bin, blocks};
 use crate::harness::{Cluster, root};
 
 #[test]
-fn the_page_is_true() {
+fn http_doc_examples_print_their_documented_output() {
     let cluster = Cluster::start(3, &[]);
     let follower = api_of(&cluster, cluster.follower()).url("");
     let page = std::fs::read_to_string(root().join("docs/http.md")).unwrap();

@@ -1,4 +1,4 @@
-//! Every route in the OpenAPI description needs the permission that its row here names, through a follower.
+//! Tests through a follower that every route in the OpenAPI spec requires its expected permission.
 
 use std::collections::{BTreeMap, BTreeSet};
 

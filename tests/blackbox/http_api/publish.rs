@@ -74,7 +74,7 @@ fn the_three_modes_of_cloudevents_store_the_same_message() {
 }
 
 #[test]
-fn nothing_in_a_request_is_ignored() {
+fn unsupported_request_input_is_rejected_instead_of_ignored() {
     let (_cluster, api) = single(&[], "");
     api.ok("POST /v1/queues/q/messages", "kept");
     api.header("Quorate-Delay: 5").call("POST /v1/queues/q/messages", "x").fails(400, "Delay-Ms");

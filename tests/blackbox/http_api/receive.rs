@@ -63,7 +63,7 @@ fn an_expired_lease_counts_an_attempt_and_its_session_ends() {
 }
 
 #[test]
-fn in_total_order_the_next_receiver_gets_its_turn_with_the_settle() {
+fn total_order_serves_the_next_receiver_after_settlement() {
     let (_cluster, api) = single(&[], r#"{"order":"total"}"#);
     publish(&api, 3);
     let first = receive(&api, "");
@@ -95,7 +95,7 @@ fn auto_ack_leaves_nothing_to_settle() {
 }
 
 #[test]
-fn a_settle_names_leases_of_its_own_subscription_once() {
+fn settle_rejects_duplicate_leases_and_those_of_other_subscriptions() {
     let (_cluster, api) = single(&[], "");
     api.ok("PUT /v1/queues/other", "");
     publish(&api, 1);

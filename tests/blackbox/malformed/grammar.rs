@@ -1,5 +1,4 @@
-//! Requests that nearly follow the grammar of the wire: fields that exist, with values that no client sends.
-//! The grammar is `proto/descriptors.txt`.
+//! Generates requests with real fields but abnormal values, from `proto/descriptors.txt`.
 
 use std::collections::BTreeMap;
 use std::fs;

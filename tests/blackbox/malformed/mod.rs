@@ -1,7 +1,6 @@
-//! P8, P12: whatever bytes arrive at a port, the node goes on, takes no more memory for it, and serves
-//! others.
+//! Tests that a node keeps serving in bounded memory when its ports receive garbage (guarantees P8 and P12).
 //!
-//! `QUORATE_INPUTS=1000000` sends a million; without it there are fewer.
+//! Set `QUORATE_INPUTS=1000000` for a longer run.
 
 mod grammar;
 mod raw;
@@ -130,7 +129,7 @@ fn talker(target: Arc<Target>, seed: u64, most: u64) -> JoinHandle<u64> {
 
 /// Malformed input must not flood the node's log output either.
 #[test]
-fn malformed_input_on_any_port_stops_nothing_and_takes_no_memory() {
+fn malformed_input_on_any_port_causes_no_outage_or_memory_growth() {
     let inputs = std::env::var("QUORATE_INPUTS").map_or(INPUTS, |inputs| inputs.parse().expect("a number"));
     let cluster = Cluster::start(1, &[]);
     let file = cluster.dir().join("token");

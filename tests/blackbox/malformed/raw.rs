@@ -1,4 +1,4 @@
-//! Connections that do not speak gRPC, or stop to do so.
+//! Opens connections that send invalid gRPC, from the start or midway.
 
 use std::io::{Read as _, Write as _};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the keys and types of an object have to be.
+//! Checks a JSON object against its expected keys and types.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +121,7 @@ fn nested(name: &str) -> Option<&'static str> {
 }
 
 #[test]
-fn shapes_tell_what_does_not_fit() {
+fn schema_mismatches_are_reported() {
     let shape = Shape::read("a:number b?:text|null c?:list-time");
     let problems = |text: &str| shape.problems(&serde_json::from_str(text).expect("JSON")).len();
     assert_eq!(problems(r#"{"a":1}"#), 0);

@@ -1,7 +1,7 @@
-//! The chart as Helm renders it, for tests: [`Release`] asks Helm, [`Object`] is the result, and [`Schemas`]
-//! says whether Kubernetes would take it.
+//! Helpers for testing the Helm chart. [`Release`] renders it, [`Object`] wraps a rendered manifest, and
+//! [`Schemas`] validates that against the Kubernetes API.
 //!
-//! Helm and the schemas are fetched by `helm/tools.sh`, once.
+//! `helm/tools.sh` downloads Helm and the schemas once.
 
 mod object;
 mod pod;

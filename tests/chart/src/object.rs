@@ -1,4 +1,4 @@
-//! Objects of Kubernetes.
+//! Accessors for rendered Kubernetes objects.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A pod as Kubernetes starts it.
+//! Resolves a pod template to the configuration that Kubernetes would start it with.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Releases of the chart.
+//! Renders the chart with a given release name and values.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! For tests that run the program.
+//! Helpers for tests that run the `quorate` binary.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Objects against the schemas of Kubernetes, strictly: a field that no schema has is an error.
+//! Validates objects against the Kubernetes schemas, rejecting unknown fields.
 //!
-//! The schemas use a small part of JSON Schema, so that part is here; whatever else one uses ends the test.
+//! Only the subset of JSON Schema that they use is implemented. Any other keyword fails the test.
 
 use std::collections::HashMap;
 use std::fs;

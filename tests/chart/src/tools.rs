@@ -1,4 +1,4 @@
-//! The programs and files that the tests need beside the chart.
+//! Locates the external tools and files that the chart tests need.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
-//! Who reaches the nodes, and how: certificates, tokens, networks, hooks and services for other clusters.
+//! Tests the chart's certificates, tokens, network policies, hooks and external services.
 
 use std::collections::BTreeMap;
 
 use chart::{Object, Pod, Release, find, only, root};
 use serde_json::Value;
 
-use crate::sound::selects;
+use crate::object_rules::selects;
 
 pub fn example(name: &str) -> Release {
     Release::new("rel").values(&root().join(format!("helm/quorate/ci/{name}-values.yaml")))
@@ -59,7 +59,7 @@ fn new_certificates_reach_the_nodes() {
 }
 
 #[test]
-fn secrets_are_closed_and_may_be_deleted_after_use() {
+fn secret_mounts_are_restricted_and_the_token_is_optional() {
     let objects = example("production").upgrade().set(&["scaleDown.hook=always"]).objects();
     let pods: Vec<Pod> = objects.iter().filter(|o| o.pod().is_some()).map(|o| Pod::of(o, 0)).collect();
     assert_eq!(pods.len(), 3, "nodes, test, and the step before scaling down");
@@ -76,7 +76,7 @@ fn secrets_are_closed_and_may_be_deleted_after_use() {
 }
 
 #[test]
-fn the_network_policy_admits_who_needs_it() {
+fn network_policy_allows_required_traffic() {
     let objects = example("metrics").upgrade().set(&["scaleDown.hook=always"]).objects();
     let policy = only(&objects, "NetworkPolicy");
     let from = |port: &str| -> Vec<Value> {
@@ -106,7 +106,7 @@ fn the_network_policy_admits_who_needs_it() {
 }
 
 #[test]
-fn clients_outside_are_told_an_address_that_leads_to_the_pod() {
+fn external_clients_get_an_address_that_routes_to_the_pod() {
     let told = |objects: &[Object]| {
         let variables = Pod::of(only(objects, "StatefulSet"), 2).variables("10.0.0.2");
         variables["QUORATE_ADVERTISE_CLIENT_ADDR"].clone()
@@ -124,7 +124,7 @@ fn clients_outside_are_told_an_address_that_leads_to_the_pod() {
 }
 
 #[test]
-fn members_leave_before_their_pods_and_no_other_upgrade_waits_for_that() {
+fn members_are_removed_before_their_pods_only_on_scale_down() {
     let job = |release: &Release| release.objects().into_iter().find(|object| object.kind() == "Job");
     let release = Release::new("rel");
     let always = release.clone().set(&["scaleDown.hook=always"]);
@@ -140,7 +140,7 @@ fn members_leave_before_their_pods_and_no_other_upgrade_waits_for_that() {
 }
 
 #[test]
-fn the_notes_warn_of_what_is_not_secured() {
+fn install_notes_warn_about_insecure_settings() {
     let notes = |release: Release| release.notes().expect("notes");
     let open = notes(Release::new("rel"));
     assert!(open.contains("WARNING: NOT SECURED") && open.contains("tls.existingSecret"), "{open}");
@@ -153,7 +153,7 @@ fn the_notes_warn_of_what_is_not_secured() {
 }
 
 #[test]
-fn the_http_api_opens_no_new_way_in_unless_it_is_asked_for() {
+fn http_api_is_exposed_only_on_request() {
     let served_and_exposed = |values: &[&str]| {
         let objects = example("default").set(values).objects();
         let config = find(&objects, "ConfigMap", "rel-quorate").text("/data/quorate.toml").to_owned();
@@ -169,7 +169,7 @@ fn the_http_api_opens_no_new_way_in_unless_it_is_asked_for() {
 }
 
 #[test]
-fn the_ingress_leads_to_the_api_and_every_file_of_the_console() {
+fn ingress_routes_the_api_and_all_console_assets() {
     let objects = example("production").objects();
     let paths = only(&objects, "Ingress").list("/spec/rules/0/http/paths");
     let files = std::fs::read_dir(root().join("node/console/dist")).expect("the console");

@@ -1,4 +1,4 @@
-//! The image, made without a registry of the program under test, and run as a container would run it.
+//! Builds the container image from the binary under test, without a registry, and runs its contents.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use chart::{program, root};
 
 #[test]
 #[ignore = "full tier: needs bubblewrap"]
-fn the_image_is_made_twice_alike_and_runs() {
+fn image_is_reproducible_and_runs() {
     let script = root().join("helm/image/test.sh");
     let output = Command::new("bash").arg(script).arg(program()).output().expect("bash");
     let said = [output.stdout, output.stderr].concat();

@@ -1,4 +1,4 @@
-//! What the chart does when Helm can look at the Kubernetes cluster: a small stand-in for its API answers.
+//! Tests the chart's use of Helm's `lookup` against a fake Kubernetes API server.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -80,7 +80,7 @@ pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
 }
 
 #[test]
-fn members_are_removed_only_when_pods_will_end() {
+fn members_are_removed_only_when_their_pods_will_be_deleted() {
     let jobs = |replicas| {
         let objects = upgrade(&Release::new("rel"), "rel-quorate", replicas);
         objects.iter().filter(|object| object.kind() == "Job").count()

@@ -1,4 +1,4 @@
-//! The chart: what it renders and what it refuses. `tests/kubernetes` runs it.
+//! Tests the Helm chart's rendering and validation. `tests/kubernetes` deploys it.
 
 mod access;
 mod alerts;
@@ -9,11 +9,11 @@ mod lookup;
 mod matrix;
 mod monitoring;
 mod nodes;
+mod object_rules;
 mod pages;
 mod promql;
 mod readme;
 mod refusals;
-mod sound;
 
 use std::path::PathBuf;
 

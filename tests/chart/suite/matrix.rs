@@ -1,11 +1,11 @@
-//! Every example under odd names of releases, on several versions of Kubernetes.
+//! Renders every example with unusual release names and several Kubernetes versions.
 
 use std::process::Command;
 use std::thread;
 
 use chart::{Object, Release, Schemas, Tools, root, tools};
 
-use crate::{examples, sound};
+use crate::{examples, object_rules};
 
 /// The oldest version that the chart admits, one between, and the newest that there are schemas of.
 const VERSIONS: [&str; 3] = ["1.30", "1.34", "1.37"];
@@ -13,7 +13,7 @@ const VERSIONS: [&str; 3] = ["1.30", "1.34", "1.37"];
 const NAMES: [&str; 4] = ["rel", "n", "on", "1e3"];
 
 #[test]
-fn the_versions_are_the_oldest_and_the_newest() {
+fn matrix_covers_the_oldest_and_newest_kubernetes_versions() {
     let tools = tools();
     let chart = std::fs::read_to_string(root().join("helm/quorate/Chart.yaml")).expect("the chart");
     assert!(chart.contains(&format!("kubeVersion: \">={}.0-0\"", VERSIONS[0])), "{chart}");
@@ -27,7 +27,7 @@ fn the_versions_are_the_oldest_and_the_newest() {
 }
 
 #[test]
-fn helm_finds_nothing_to_complain_about() {
+fn helm_lint_passes() {
     let Tools { helm, .. } = tools();
     for example in examples() {
         let mut lint = Command::new(helm);
@@ -62,14 +62,14 @@ fn check(tools: &Tools, version: &str) -> usize {
             let errors = schemas.errors(object);
             wrong.extend(errors.iter().map(|error| format!("{what}: {} {error}", object.kind())));
         }
-        wrong.extend(sound::errors(&objects).iter().map(|error| format!("{what}: {error}")));
+        wrong.extend(object_rules::errors(&objects).iter().map(|error| format!("{what}: {error}")));
     }
     assert!(wrong.is_empty(), "{} errors:\n{}", wrong.len(), wrong.join("\n"));
     count
 }
 
 #[test]
-fn kubernetes_takes_every_object() {
+fn every_object_is_valid_for_kubernetes() {
     let tools = tools();
     let counts: Vec<usize> = thread::scope(|scope| {
         let running = VERSIONS.map(|version| scope.spawn(move || check(tools, version)));
@@ -79,16 +79,16 @@ fn kubernetes_takes_every_object() {
 }
 
 #[test]
-fn every_name_of_a_release_makes_names_of_objects() {
+fn every_release_name_yields_valid_object_names() {
     let longest = "a".repeat(45) + "-1234567";
     for name in ["shop.orders", "0", &longest, "quorate", "my-quorate"] {
         let objects = Release::new(name).set(&["external.type=NodePort"]).objects();
-        assert_eq!(sound::errors(&objects), Vec::<String>::new(), "{name}");
+        assert_eq!(object_rules::errors(&objects), Vec::<String>::new(), "{name}");
     }
 }
 
 #[test]
-fn the_schemas_find_what_is_wrong() {
+fn schema_validation_detects_invalid_objects() {
     let tools = tools();
     let mut schemas = Schemas::of(tools, VERSIONS[2]);
     let mut errors = |text: &str| {

@@ -1,4 +1,4 @@
-//! Alerts and dashboards are files of the chart that Prometheus and Grafana read as they are.
+//! Tests how the chart installs alerts, dashboards and scrape settings.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn monitored() -> Release {
 }
 
 #[test]
-fn rules_and_dashboards_are_installed_as_they_are() {
+fn rules_and_dashboards_are_installed_unmodified() {
     let tools = tools();
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
@@ -46,7 +46,7 @@ fn rules_and_dashboards_are_installed_as_they_are() {
 }
 
 #[test]
-fn a_pod_is_asked_once_at_a_port_that_it_has() {
+fn each_pod_is_scraped_once_on_a_declared_port() {
     let objects = monitored().objects();
     let monitor = only(&objects, "PodMonitor");
     let ports = only(&objects, "StatefulSet").list("/spec/template/spec/containers/0/ports").to_vec();
@@ -57,7 +57,7 @@ fn a_pod_is_asked_once_at_a_port_that_it_has() {
 }
 
 #[test]
-fn prometheus_shows_a_token_if_there_is_one() {
+fn prometheus_sends_a_token_if_configured() {
     let endpoint = |release: Release| {
         only(&release.objects(), "PodMonitor").at("/spec/podMetricsEndpoints/0/authorization").clone()
     };

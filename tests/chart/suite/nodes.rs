@@ -23,7 +23,7 @@ pub fn settings(objects: &[Object]) -> toml::Table {
 }
 
 #[test]
-fn only_settings_restart_the_nodes() {
+fn only_settings_changes_restart_the_nodes() {
     let release = Release::new("rel");
     let before = template(&release);
     let quiet = [
@@ -51,7 +51,7 @@ fn only_settings_restart_the_nodes() {
 
 /// Kubernetes refuses to change them: a new version of the chart could not be installed over an old one.
 #[test]
-fn a_new_version_of_the_chart_changes_nothing_that_cannot_change() {
+fn chart_upgrade_does_not_change_immutable_fields() {
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     let file = dir.path().join("Chart.yaml");
@@ -68,7 +68,7 @@ fn a_new_version_of_the_chart_changes_nothing_that_cannot_change() {
 }
 
 #[test]
-fn nodes_find_each_other_by_names_that_stay() {
+fn nodes_find_peers_by_stable_names() {
     let objects = Release::new("rel").set(&["replicaCount=5"]).namespace("queues").objects();
     let headless = find(&objects, "Service", "rel-quorate-headless");
     assert_eq!((headless.text("/spec/clusterIP"), headless.at("/spec/publishNotReadyAddresses")), {
@@ -114,7 +114,7 @@ fn each_pod_has_a_service_that_peers_fall_back_to() {
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn values_that_the_first_chart_lacks_have_their_defaults() {
+fn values_added_since_the_first_chart_have_defaults() {
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     fs::copy(root().join("tests/chart/first-values.yaml"), dir.path().join("values.yaml")).expect("a copy");
@@ -123,13 +123,13 @@ fn values_that_the_first_chart_lacks_have_their_defaults() {
 }
 
 #[test]
-fn without_forming_new_nodes_only_join() {
+fn nodes_only_join_when_bootstrap_is_disabled() {
     let settings = settings(&Release::new("rel").set(&["bootstrap.enabled=false"]).objects());
     assert!(settings.contains_key("join") && !settings.contains_key("bootstrap"), "{settings}");
 }
 
 #[test]
-fn a_stopping_node_has_the_time_that_it_needs() {
+fn termination_grace_period_covers_node_shutdown() {
     /// The node itself takes no longer after SIGTERM.
     const DRAIN_SECONDS: i64 = 20;
     let nodes = nodes(&Release::new("rel").set(&["terminationGracePeriodSeconds=30"]));
@@ -165,7 +165,7 @@ fn a_hard_spread_never_puts_two_nodes_on_a_host() {
 }
 
 #[test]
-fn the_digest_of_an_image_has_priority() {
+fn image_digest_takes_precedence_over_the_tag() {
     let image = |values: &[&str]| {
         nodes(&Release::new("rel").set(values)).text("/spec/template/spec/containers/0/image").to_owned()
     };
@@ -185,7 +185,7 @@ fn known() -> Vec<String> {
 }
 
 #[test]
-fn the_chart_knows_every_setting_of_the_program() {
+fn chart_covers_every_server_setting() {
     let schema = fs::read_to_string(root().join("helm/quorate/values.schema.json")).expect("the schema");
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");

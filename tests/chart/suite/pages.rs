@@ -1,4 +1,4 @@
-//! The page on Kubernetes names what the chart makes.
+//! Checks that the Kubernetes docs match the objects that the chart creates.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,7 @@ fn commands(page: &str) -> Vec<&str> {
 }
 
 #[test]
-fn commands_for_kubernetes_fit_the_chart() {
+fn documented_kubernetes_commands_match_the_chart() {
     let page = fs::read_to_string(root().join("docs/kubernetes.md")).expect("the page");
     let commands = commands(&page);
     assert!(commands.len() > 20, "the commands are found: {commands:?}");

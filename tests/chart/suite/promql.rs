@@ -1,5 +1,4 @@
-//! The alerts of the chart, their pages and its dashboards: whatever they name exists, and each alert fires
-//! and ends.
+//! Checks that alerts, runbooks and dashboards have valid references, and that each alert fires and resolves.
 //!
 //! `promtool` evaluates the expressions on synthetic series; `alerts/` fires each alert in a running cluster.
 
@@ -251,7 +250,7 @@ fn named(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn every_metric_is_in_the_table() {
+fn every_referenced_metric_is_documented() {
     let metrics = metrics();
     let pages = files(PAGES, "md").into_values().chain(files(DASHBOARDS, "json").into_values());
     let mut unknown = Vec::new();
@@ -264,7 +263,7 @@ fn every_metric_is_in_the_table() {
 }
 
 #[test]
-fn every_alert_has_a_page_and_a_case() {
+fn every_alert_has_a_runbook_and_a_test_case() {
     let (alerts, index) = (alerts(), read(&format!("{PAGES}/README.md")));
     let pages = files(PAGES, "md").into_keys().filter(|name| name != "README");
     assert_eq!(alerts.keys().cloned().collect::<Vec<_>>(), pages.collect::<Vec<_>>());
@@ -282,7 +281,7 @@ fn every_alert_has_a_page_and_a_case() {
 }
 
 #[test]
-fn dashboards_fit_into_any_grafana() {
+fn dashboards_are_portable_across_grafana_instances() {
     let mut ids = BTreeSet::new();
     for (name, dashboard) in dashboards() {
         assert!(ids.insert(dashboard.text("/uid").to_owned()), "{name}: its id is that of another one");
@@ -356,7 +355,7 @@ fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
 /// Each case is a cluster of its own. Prometheus watches many at once: the few long ones, and the others.
 #[test]
 #[ignore = "full tier: needs promtool"]
-fn each_alert_fires_and_ends() {
+fn each_alert_fires_and_resolves() {
     let mut tests = [(); 2].map(|()| (Vec::new(), Vec::new()));
     for (index, case) in CASES.iter().enumerate() {
         let job = format!("case {index}");

@@ -1,4 +1,4 @@
-//! The chart's own pages: versions, and the table of values, which is made from the comments.
+//! Checks the chart's versions, and the README's values table, which is generated from comments.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -97,13 +97,13 @@ fn every_value_is_documented_and_in_the_schema() {
 }
 
 #[test]
-fn the_chart_installs_the_program_of_this_repository() {
+fn chart_installs_the_current_app_version() {
     let chart = Object::read_all(&file("Chart.yaml")).expect("the chart").remove(0);
     assert_eq!(chart.text("/appVersion"), env!("CARGO_PKG_VERSION"));
 }
 
 #[test]
-fn the_table_follows_the_comments() {
+fn values_table_is_generated_from_comments() {
     let text = "# No part of it\n\n# -- First,\n# and more\na: 1\nb:\n  # -- In `b`\n  c: [x]\n  d: 2\n";
     let row = |path: &str, default: &str, comment: &str| (path.into(), default.into(), comment.into());
     assert_eq!(documented(text), [row("a", "1", "First, and more"), row("b.c", "[\"x\"]", "In `b`")]);

@@ -1,4 +1,4 @@
-//! Values that are refused, with a message that names them and helps.
+//! Tests that invalid chart values are rejected with a helpful message.
 
 use chart::Release;
 
@@ -52,7 +52,7 @@ const WRONG: [(&str, &[&str]); 45] = [
 ];
 
 #[test]
-fn wrong_values_are_refused_with_help() {
+fn invalid_values_are_rejected_with_a_helpful_message() {
     let mut silent = Vec::new();
     for (value, words) in WRONG {
         match Release::new("rel").set(&[value]).text() {
@@ -67,6 +67,6 @@ fn wrong_values_are_refused_with_help() {
 }
 
 #[test]
-fn an_upgrade_may_have_fewer_nodes_than_formed_the_cluster() {
+fn upgrade_may_scale_below_the_bootstrap_size() {
     Release::new("rel").set(&["replicaCount=1"]).upgrade().text().expect("the cluster is there already");
 }

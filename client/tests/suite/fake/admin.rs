@@ -1,4 +1,4 @@
-//! What the fake knows of members and queues: next to nothing.
+//! Minimal membership and queue administration RPCs for the fake server.
 
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;

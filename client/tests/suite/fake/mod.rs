@@ -1,5 +1,4 @@
-//! A server of one queue: sessions, sequence numbers and leases as the protocol has them, without
-//! replication.
+//! A fake single-queue server that implements sessions, sequence numbers and leases without replication.
 
 mod admin;
 pub mod pipes;

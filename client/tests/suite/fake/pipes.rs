@@ -1,4 +1,4 @@
-//! Fakes behind in-memory connections, so that a test can run on paused time.
+//! In-memory connections to fake servers, so that tests can run with paused time.
 
 use std::io;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Each handler by itself: it gets a job that was made by hand. The handlers ask the KV, so each test has a
-//! small cluster, but no worker. What a returned transaction does is seen when the test commits it.
+//! Tests each handler by calling it directly and committing the transaction that it returns. Handlers read
+//! the key-value store, so each test has a cluster, but no worker.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 use std::time::Duration;
@@ -57,14 +57,14 @@ async fn the_last_book_is_reserved_once() {
 }
 
 #[tokio::test]
-async fn a_card_is_charged_and_the_parcel_is_next() {
+async fn successful_charge_triggers_shipping() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!((status(&client).await, length(&client, PARCELS).await), (Status::Charged, 1));
 }
 
 #[tokio::test]
-async fn a_declined_card_gives_the_book_back() {
+async fn declined_card_restocks_the_book() {
     let (_cluster, client) = shop(Some(order(Some("declined"), Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!((status(&client).await, books(&client).await), (Status::Cancelled, 2));
@@ -72,7 +72,7 @@ async fn a_declined_card_gives_the_book_back() {
 }
 
 #[tokio::test]
-async fn who_pays_later_is_reminded_once_and_only_if_unpaid() {
+async fn deferred_payment_gets_one_reminder_only_if_unpaid() {
     let (_cluster, client) = shop(Some(order(None, Status::Reserved))).await;
     charge(job(&client, 7)).await.unwrap().commit().await.unwrap();
     assert_eq!(status(&client).await, Status::Unpaid);
@@ -102,7 +102,7 @@ async fn nothing_is_shipped_without_an_address() {
 }
 
 #[tokio::test]
-async fn a_report_is_written_for_the_time_that_its_schedule_says() {
+async fn report_uses_its_scheduled_time() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Charged))).await;
     ship(job(&client, 7)).await.unwrap().commit().await.unwrap();
     let asked = |due: &str| {
@@ -118,7 +118,7 @@ async fn a_report_is_written_for_the_time_that_its_schedule_says() {
 
 /// An answer is part of an acknowledgement, so the job's message has to be a real one.
 #[tokio::test]
-async fn whoever_asks_for_a_price_gets_it() {
+async fn price_request_gets_a_reply() {
     let (_cluster, client) = shop(None).await;
     let quotes = client.queue::<String>(QUOTES);
     let mut consumer = quotes.consumer().attach().await.unwrap();

@@ -1,5 +1,5 @@
 //! Tests of the example workflow.
 
+mod end_to_end;
 mod handlers;
 mod tour;
-mod whole;

@@ -1,4 +1,4 @@
-//! The program prints what the README says.
+//! Checks the example program's output against its README.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 use std::process::Command;
@@ -11,7 +11,7 @@ fn lines(text: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_tour_is_as_the_readme_shows_it() {
+async fn example_output_matches_the_readme() {
     let cluster = TestCluster::start().await;
     let mut tour = Command::new(env!("CARGO_BIN_EXE_quorate-workflow"));
     let done = tour.env("QUORATE_ENDPOINT", cluster.endpoints().join(",")).output().unwrap();

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_would_abort_the_node_are_named() {
+    fn error_names_values_that_would_abort_the_node() {
         for (name, good, bad) in [
             ("AWS_ACCESS_KEY_ID", "id", "id\n"),
             ("AWS_SESSION_TOKEN", "a+b/c=", "a\r"),

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_says_how_many_may_fail() {
+    fn status_headline_shows_fault_tolerance() {
         use Role::{Candidate, Follower, Leader, Learner, Unreachable};
         let cases: [(&[Role], &str); 7] = [
             (

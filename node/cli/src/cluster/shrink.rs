@@ -62,7 +62,7 @@ mod tests {
     use super::surplus;
 
     #[test]
-    fn the_highest_numbers_leave_first() {
+    fn highest_numbered_members_are_removed_first() {
         let of = |names: &[&str], to| surplus(names.iter().map(|name| (*name).to_owned()).collect(), to);
         let names = ["q-0", "q-1", "q-2", "q-10", "q-9", "q-9", "n1", "q-x"];
         assert_eq!(of(&names, 3).expect("one set"), ["q-10", "q-9"]);

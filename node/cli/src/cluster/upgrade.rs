@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upgrade_rolls_is_ready_and_is_done() {
+    fn upgrade_state_goes_from_rolling_to_ready_to_done() {
         let state = |active, programs: [u32; 2]| {
             let member = |(id, to)| MemberVersions {
                 id,

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_are_bytes_without_their_end() {
+    async fn lines_are_read_as_bytes_without_terminators() {
         for capacity in [1, 2, 3, 64] {
             assert_eq!(lines(b"a\n\n\xff\r\nlast", capacity).await, [&b"a"[..], b"", b"\xff", b"last"]);
             assert_eq!(lines(b"\xef\xbb\xbfa\r\nb\rc\r\n", capacity).await, [&b"a"[..], b"b\rc"]);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_argument_is_one_message_whatever_it_holds() {
+    async fn argument_is_always_a_single_message() {
         for body in ["a\nb", ""] {
             let mut input = Input::open(Some(body), None, Form::Lines).await.unwrap();
             assert_eq!(input.next().await.unwrap().unwrap().body, body);

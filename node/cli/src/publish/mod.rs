@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_by_pointer() {
+    fn fields_are_selected_by_json_pointer() {
         let long =
             serde_json::from_str(r#"[18446744073709551615, 18446744073709551617, 0.1]"#).expect("JSON");
         assert_eq!(field(&long, "/0", 1), Ok("18446744073709551615".into()));

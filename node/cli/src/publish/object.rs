@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_the_message_that_was_printed() {
+    fn printed_json_parses_back_to_the_same_message() {
         let meta = Meta {
             id: "i".into(),
             key: Bytes::from_static(&[0xff]),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_more_than_the_options_do() {
+    fn json_line_fields_override_cli_options() {
         let given = Meta {
             key: "k".into(),
             headers: vec![("a".into(), "1".into())],
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_told() {
+    fn invalid_message_json_is_reported() {
         for (line, told) in [
             ("", "not a JSON object"),
             ("7", "not a JSON object"),

@@ -128,7 +128,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_failure_says_what_has_receipts_and_what_is_unknown() {
+    fn failure_reports_confirmed_and_unknown_messages() {
         let mut report = Report::default();
         report.stored(1, Receipt { position: 7, duplicate: false });
         let no_leader = Error::NoLeader { waited: Duration::from_secs(30), answers: Vec::new() };

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_read_and_shown() {
+    fn parses_and_formats_retention_rules() {
         let all = |texts: &[&str]| {
             let rules: Result<Vec<Rule>, String> = texts.iter().map(|text| rule(text)).collect();
             super::all(&rules?).map_err(|_| "twice".to_owned())

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_level_of_a_module_counts_and_empty_parts_do_not() {
+    fn last_log_level_per_module_wins_and_empty_directives_are_ignored() {
         let levels = parse("openraft=error,h2=error,info, openraft=warn,").expect("levels");
         assert!(levels.would_enable("quorate_raft", &Level::INFO));
         assert!(levels.would_enable("openraft::core", &Level::WARN));

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_lose_their_users_and_queries() {
+    fn url_credentials_and_queries_are_redacted() {
         for (text, clean) in [
             ("a@b? s3://b/c\n", "a@b? s3://b/c\n"),
             ("x = \"https://u:p@w@h/p?k=s\" http://t@h", "x = \"https://***@h/p?***\" http://***@h"),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_lines_go_as_a_whole() {
+    fn oldest_log_lines_are_evicted_whole() {
         for number in 0..3000 {
             Lines.write_all(format!("{number:999}\n").as_bytes()).expect("memory");
         }

@@ -418,7 +418,7 @@ mod tests {
 
     /// `QUORATE_GOLDEN=write` writes the page.
     #[test]
-    fn the_page_has_every_setting() {
+    fn every_setting_is_documented() {
         let written = std::fs::read_to_string(PAGE).expect("the page");
         let text = written.split("| setting |").next().expect("what stands before the table");
         let expected = format!("{text}{}", table());
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_on_the_page_is_one() {
+    fn documented_config_file_parses() {
         let page = std::fs::read_to_string(PAGE).expect("the page");
         let file = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a file");
         let config = of_file(file).expect("settings");
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_may_mean_something_else_is_refused() {
+    fn ambiguous_config_file_is_rejected() {
         let wrong = |line: &str, says: &str| {
             let file = format!("name = \"n1\"\nbootstrap = \"n1=127.0.0.1:7401\"\n{line}\n");
             let error = of_file(&file).expect_err(line).to_string();

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_replace_those_that_they_name() {
+    fn forward_rule_replaces_the_rule_for_the_same_event() {
         let to = |queue: &str| Some(queue.to_owned());
         let given =
             ["exhausted,parked=dead", "expired=late", "parked="].map(|text| rule(text).expect("a rule"));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_says_how_one_reads() {
+    fn invalid_rule_error_shows_the_syntax() {
         for (text, says) in [("dead", "exhausted,parked"), ("lost=dead", "\"lost\""), ("=dead", "\"\"")] {
             assert!(rule(text).expect_err("it is none").contains(says), "{text}");
         }

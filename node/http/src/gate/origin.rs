@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_local_and_configured_hosts_are_known() {
+    fn only_local_and_configured_hosts_are_accepted() {
         let hosts = ["queue.test".to_owned()];
         for host in [
             "localhost",
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_and_configured_origins_pass() {
+    fn only_same_origin_and_configured_origins_are_accepted() {
         let passes = |origin: Option<&'static str>, site: Option<&'static str>| {
             let given = [("host", Some("localhost:7402")), ("origin", origin), ("sec-fetch-site", site)];
             let header = |(name, value): (_, Option<_>)| {

@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_stands_for_the_subjects_it_should() {
+    fn pattern_matches_the_expected_subjects() {
         let cases = [
             ("a.*.c", "a.b.c", true),
             ("a.*.c", "a.b.b.c", false),
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_stand_alone_and_the_greater_one_last() {
+    fn wildcards_must_be_whole_tokens_and_the_tail_wildcard_last() {
         for good in ["", "a", "*", ">", "a.*.b.>"] {
             assert!(is_pattern(good), "{good}");
         }
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn every_header_must_be_there_with_its_value() {
+    fn filter_requires_all_headers_to_match() {
         let filter = Filter { subject: String::new(), headers: vec![header("a", "1"), header("b", "2")] };
         let message = |headers| Message { headers, ..Message::default() };
         assert!(takes(Some(&filter), &message(vec![header("b", "2"), header("a", "0"), header("a", "1")])));

@@ -84,7 +84,7 @@ mod tests {
     use crate::command::{CreateQueue, Publish, Tick};
 
     #[test]
-    fn packing_is_encoding_and_sizes_are_exact() {
+    fn packing_matches_encoding_and_sizes_are_exact() {
         let publish = |bytes: usize| {
             let (lengths, messages) = Publish::pack(&[vec![7; bytes], Vec::new()]);
             Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_longer_than_any_command_is_refused() {
+    fn oversized_command_is_rejected() {
         let long = |bytes: usize| {
             let messages = Bytes::from(vec![0; bytes]);
             Measured::of(Op::Publish(Publish { messages, ..Publish::default() }))

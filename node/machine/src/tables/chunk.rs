@@ -399,7 +399,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_of_a_short_message_is_no_part_of_its_entry() {
+    fn short_messages_are_copied_out_of_the_entry_buffer() {
         let lengths = [1024, COPY_BELOW_BYTES as u32];
         let body = Bytes::from(vec![7; lengths.iter().sum::<u32>() as usize]);
         let row = Chunk::encode(1, 0, &lengths, &body, &Columns::default());

@@ -103,7 +103,7 @@ mod tests {
     use crate::reply::Problem;
 
     #[test]
-    fn the_headers_that_the_cluster_adds_do_not_count_but_only_once() {
+    fn one_copy_of_each_system_header_is_exempt_from_limits() {
         let header = |name: &str| Header { name: name.into(), value: "v".into() };
         let mut headers = vec![header("h"); HEADERS_MAX];
         headers.extend(FORWARD_HEADERS.into_iter().chain(SCHEDULE_HEADERS).map(header));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_counted_before_they_are_taken_apart() {
+    fn header_count_is_checked_before_parsing() {
         let header = |at: usize| Header { name: format!("h{at}"), value: Bytes::new() };
         let of = |headers: usize| {
             let headers = (0..headers).map(header).collect();

@@ -1,4 +1,4 @@
-//! What a search has to meet.
+//! The cases that the random search must cover.
 
 /// What a search has to come across.
 pub const CASES: [&str; 161] = [

@@ -1,5 +1,5 @@
-//! Whoever does what `explain` says gets a queue to its end: each obstacle has a cure, the cure takes it
-//! away, and when there is none left everything is done. No obstacle is forgotten, and none invented.
+//! Tests that `explain` reports exactly the obstacles to delivery: each remedy removes its obstacle, and the
+//! queue is fully consumed once none is left.
 
 use std::collections::BTreeMap;
 

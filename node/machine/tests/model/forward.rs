@@ -1,4 +1,4 @@
-//! Random forward rules, and what comes of them.
+//! Generates random forwarding rules and tracks their outcomes.
 
 use quorate_machine::command::{Forward, ForwardOn};
 use quorate_model::naive::{Naive, Sub};

@@ -1,6 +1,6 @@
-//! The machine against a naive model: random entries of all verbs; replies, effects, reads and every
-//! invariant are compared after each entry. A second replica applies the same entries and is torn down to
-//! bytes and built again on the way: its rows must be the same, byte for byte (P10).
+//! Compares the state machine with a reference model on random log entries. Replies, effects, reads and
+//! invariants are checked after each entry. A second replica, which is serialized and rebuilt during the run,
+//! must stay byte-identical (guarantee P10).
 //!
 //! `QUORATE_CASES=5000 cargo test -p quorate-machine --test model` searches longer.
 
@@ -304,7 +304,7 @@ fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> 
 proptest! {
     #![proptest_config(Config { cases: cases(), max_shrink_iters: 20_000, failure_persistence: None, ..Config::default() })]
     #[test]
-    fn the_machine_is_the_model(entries in entries(), upgrade in upgrade()) {
+    fn state_machine_matches_the_model(entries in entries(), upgrade in upgrade()) {
         run(entries, Some(Machine::with(ENTRY_ROWS, upgrade)), &mut Tally::new())?;
     }
 
@@ -316,7 +316,7 @@ proptest! {
     /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of
     /// the model that does as much.
     #[test]
-    fn a_machine_that_does_little_at_once_is_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
+    fn state_machine_with_a_small_work_budget_matches_the_model(entries in entries(), rows_max in 1u64..400, upgrade in upgrade()) {
         run(entries, Some(Machine::with(rows_max, upgrade)), &mut Tally::new())?;
     }
 }
@@ -325,7 +325,7 @@ proptest! {
     #![proptest_config(Config { cases: cases() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
     /// Whatever stands in the way of a message is told by `explain`, and gives way to its cure.
     #[test]
-    fn who_does_what_explain_says_gets_everything_done(entries in entries()) {
+    fn following_explain_advice_drains_the_queue(entries in entries()) {
         explained::after(&entries).and_then(explained::Cured::new).and_then(|mut one| one.empty_all()).map_err(failed)?;
     }
 }
@@ -333,7 +333,7 @@ proptest! {
 /// Each obstacle comes up among some histories, which are always the same.
 #[test]
 #[ignore = "full tier: slow"]
-fn every_obstacle_is_cured() {
+fn explain_advice_resolves_every_kind_of_obstacle() {
     let (mut runner, entries, mut met) = (TestRunner::deterministic(), entries(), Tally::new());
     for _ in 0..CASES_COUNTED / 4 {
         let case = entries.new_tree(&mut runner).expect("nothing is filtered").current();
@@ -350,7 +350,7 @@ fn every_obstacle_is_cured() {
 /// always. That the machine does as the model in each of them is the other test's affair.
 #[test]
 #[ignore = "full tier: slow"]
-fn the_search_meets_every_case() {
+fn random_search_covers_every_case() {
     let mut runner = TestRunner::deterministic();
     let entries = entries();
     let mut tally = Tally::new();

@@ -1,4 +1,4 @@
-//! Random namespaces, and commands that are for another one than `default`.
+//! Generates random namespaces and commands for non-default namespaces.
 
 use proptest::prelude::*;
 use quorate_machine::command::{Op, PutNamespace, Quotas};

@@ -1,5 +1,5 @@
-//! What random entries are made of: intents, that become commands only when the model's state is known, so
-//! that most of them mean something: a settle names leases that are held, a repeat repeats what was sent.
+//! Generates abstract operations and resolves them against the model's state, so that most commands are
+//! valid. For example, an acknowledgement refers to a lease that is actually held.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Random redrives and discards, and what becomes of delayed messages.
+//! Generates random redrives, discards and changes to delayed messages.
 
 use proptest::prelude::*;
 use quorate_machine::command::{Op, Reschedule, Selector, Unpark};

@@ -1,4 +1,4 @@
-//! Random publishes: few keys and subjects, so that messages meet.
+//! Generates random publishes, with few keys and subjects so that they collide.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Random settings of what a queue retains, and what a search comes across of them.
+//! Generates random retention settings and tracks which retention cases were covered.
 
 use proptest::prelude::*;
 use quorate_machine::command::{OnFull, Op, Retain};

@@ -1,4 +1,4 @@
-//! What holds in every state, said without saying how it comes about: a check of the model itself.
+//! Declarative invariants that check the reference model itself.
 
 use std::collections::BTreeMap;
 

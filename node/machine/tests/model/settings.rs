@@ -1,4 +1,4 @@
-//! Random settings and filters: those that mean something, and those that contradict themselves.
+//! Generates random settings and filters, both valid and contradictory.
 
 use proptest::prelude::*;
 use quorate_machine::command::{Filter, Forward, OnExhausted, OnFull, Order, QueueSettings, Settings};

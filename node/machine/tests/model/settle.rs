@@ -1,4 +1,4 @@
-//! Random settles.
+//! Generates random acknowledgements, retries and other lease outcomes.
 
 use proptest::prelude::*;
 use quorate_machine::command::{Op, Settle, SettleRange};

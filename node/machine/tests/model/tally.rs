@@ -1,4 +1,4 @@
-//! What a search comes across.
+//! Counts the cases that the random search has covered.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Random transactions: mostly of what is possible, and now and then of one thing that is not.
+//! Generates random transactions, most of them valid and some with one invalid part.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Random users: mostly those that mean something.
+//! Generates random users, most of them valid.
 
 use bytes::Bytes;
 use proptest::prelude::*;

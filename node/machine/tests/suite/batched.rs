@@ -1,4 +1,4 @@
-//! The commands of an entry share rows, and get the answers that they would get singly.
+//! Tests that commands batched in one entry share rows and return the same results as unbatched ones.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -151,7 +151,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_batch_gets_the_answers_of_its_commands_sent_singly(
+    fn batched_commands_return_the_same_results_as_single_ones(
         order in prop::sample::select(&[Order::None, Order::Key, Order::Total][..]),
         entries in prop::collection::vec(prop::collection::vec(command(), 1..16), 1..4),
     ) {
@@ -176,7 +176,7 @@ fn is_duplicate(outcome: &reply::Outcome) -> bool {
 }
 
 #[test]
-fn steps_share_a_chunk_that_is_a_slice_of_their_entry() {
+fn batched_transactions_share_one_slice_of_the_log_entry() {
     let mut both = Both::new(Order::None);
     let steps: Vec<Op> = (1..=12).map(|at| step(at, leased(at)).into()).collect();
     let entry = packed(FORMAT_VERSION, &steps);
@@ -187,7 +187,7 @@ fn steps_share_a_chunk_that_is_a_slice_of_their_entry() {
 }
 
 #[test]
-fn a_refused_step_publishes_nothing_and_does_not_stop_its_neighbours() {
+fn rejected_transaction_publishes_nothing_and_spares_the_rest_of_the_batch() {
     let mut both = Both::new(Order::None);
     let replies = both
         .entry(&[step(1, leased(1)).into(), step(2, leased(1)).into(), step(3, leased(2)).into()])
@@ -197,7 +197,7 @@ fn a_refused_step_publishes_nothing_and_does_not_stop_its_neighbours() {
 }
 
 #[test]
-fn a_retry_finds_its_receipt_whatever_the_versions_and_the_size() {
+fn retry_finds_its_receipt_across_versions_and_sizes() {
     let large = |seq| {
         let put = (0..200).map(|at| Put { key: format!("k{at}"), ..Put::default() }).collect();
         Op::from(Transact { put, publish: vec![to("next", [String::new()]); 16], ..step(seq, leased(3)) })

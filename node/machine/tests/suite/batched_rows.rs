@@ -143,14 +143,14 @@ fn acknowledge(load: &mut Load, leased: Vec<Got>) {
 }
 
 #[test]
-fn a_transaction_takes_at_most_6_rows() {
+fn transaction_touches_at_most_6_rows() {
     let (before, now) = (per_transaction(1), per_transaction(FORMAT_VERSION));
     println!("rows per transaction: {now:.1}, in version 1 {before:.1}");
     assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
 }
 
 #[test]
-fn a_message_in_order_by_key_takes_at_most_5_rows_if_its_key_is_free() {
+fn message_with_an_idle_key_touches_at_most_5_rows() {
     let in_turn = |number| format!("key-{}", number % KEYS);
     let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
     println!("rows per message, keys in turn: {now:.1}, in version 1 {before:.1}");
@@ -158,7 +158,7 @@ fn a_message_in_order_by_key_takes_at_most_5_rows_if_its_key_is_free() {
 }
 
 #[test]
-fn lanes_move_into_pages_under_load_also_between_entries_of_older_versions() {
+fn key_lanes_migrate_to_pages_under_mixed_version_load() {
     let versions = [3, 3, 4, 3, 4, 1].into_iter().chain(std::iter::repeat(4));
     let mut load = Load::new(1, Order::Key, |number| format!("key-{}", number * number % 1999));
     let lane_rows =
@@ -176,7 +176,7 @@ fn lanes_move_into_pages_under_load_also_between_entries_of_older_versions() {
 
 /// A tenth of the messages wait behind another of their key, and split the runs around them.
 #[test]
-fn a_message_with_a_random_key_takes_at_most_5_rows() {
+fn message_with_a_random_key_touches_at_most_5_rows() {
     let random =
         |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
     let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));

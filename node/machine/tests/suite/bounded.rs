@@ -1,4 +1,4 @@
-//! However much is due at once, an entry touches a bounded number of rows, and the next ones go on (P12).
+//! Tests that each entry touches a bounded number of rows and defers the remaining work (guarantee P12).
 
 use crate::common::{World, attach};
 use bytes::Bytes;
@@ -66,7 +66,7 @@ fn catch_up(world: &mut World) -> u64 {
 }
 
 #[test]
-fn a_hundred_thousand_keys_that_are_due_at_once_are_several_entries() {
+fn many_keys_due_at_once_are_spread_over_several_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings::default());
     let due_ms = world.clock_ms + 60_000;
@@ -83,7 +83,7 @@ fn a_hundred_thousand_keys_that_are_due_at_once_are_several_entries() {
 }
 
 #[test]
-fn what_is_due_at_once_is_ready_in_its_order_and_nothing_overtakes() {
+fn messages_due_at_once_become_ready_in_order() {
     for order in [Order::Key, Order::Total, Order::None] {
         let mut world = World { unchecked: true, ..World::new() };
         create(&mut world, Settings { order: order.into(), ..keyed() }, QueueSettings::default());
@@ -121,7 +121,7 @@ fn what_is_due_at_once_is_ready_in_its_order_and_nothing_overtakes() {
 }
 
 #[test]
-fn a_batch_that_expires_in_many_subscriptions_is_several_entries() {
+fn expiry_in_many_subscriptions_is_spread_over_several_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings { ttl_ms: 5000, ..QueueSettings::default() });
     for number in 0..8 {
@@ -144,7 +144,7 @@ fn a_batch_that_expires_in_many_subscriptions_is_several_entries() {
 }
 
 #[test]
-fn leases_of_many_keys_that_end_at_once_are_several_entries() {
+fn mass_lease_expiry_is_spread_over_several_entries() {
     for on_exhausted in [OnExhausted::Unspecified, OnExhausted::ParkKey] {
         let mut world = World { unchecked: true, ..World::new() };
         let max_attempts = u32::from(on_exhausted == OnExhausted::ParkKey);
@@ -174,7 +174,7 @@ fn leases_of_many_keys_that_end_at_once_are_several_entries() {
 }
 
 #[test]
-fn a_tick_says_what_it_did_in_the_order_of_what_was_due() {
+fn tick_reports_its_work_in_deadline_order() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings::default());
     let start_ms = world.clock_ms;
@@ -197,7 +197,7 @@ fn a_tick_says_what_it_did_in_the_order_of_what_was_due() {
 /// What a consumer holds of a key that ended is not released yet, so nobody gets more of the key; least of
 /// all itself.
 #[test]
-fn who_ended_gets_no_more_of_the_keys_that_it_held() {
+fn detached_consumer_gets_no_more_messages_for_its_keys() {
     let mut world = World { rows_max: Some(1), ..World::new() };
     create(&mut world, Settings { per_key_inflight: 2, ..keyed() }, QueueSettings::default());
     world.one(attach("jobs", 1, 2)).expect("there is room");
@@ -219,7 +219,7 @@ fn who_ended_gets_no_more_of_the_keys_that_it_held() {
 /// A transaction may publish to one queue several times. Each time drops what it may, and which step is of
 /// which publish has to be known: the model took the second for the first.
 #[test]
-fn each_publish_of_a_transaction_says_what_it_dropped() {
+fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();
     create(&mut world, keyed(), QueueSettings::default());
     world.one(publish((0..20).map(message))).expect("there is room");

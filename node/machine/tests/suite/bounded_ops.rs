@@ -1,6 +1,7 @@
-//! Every verb at its largest lawful size, in a state that makes it as much work as can be: what it touches is
-//! bounded (P12). `--nocapture` prints the rows; `cargo test --release -p quorate-machine --test
-//! suite bounded_verbs -- --ignored --nocapture` prints the time that they take.
+//! Tests that each operation touches a bounded number of rows in its worst case (guarantee P12).
+//!
+//! `--nocapture` prints the row counts. For timings, run
+//! `cargo test --release -p quorate-machine --test machine bounded_ops -- --ignored --nocapture`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -208,7 +209,7 @@ const TRACES: [u64; 2] = [0, 64 * 1024];
 
 #[test]
 #[ignore = "full tier: slow; `bounded` and `bounded_wide` guard P12 in CI"]
-fn no_verb_touches_more_rows_than_an_entry_may() {
+fn no_operation_touches_more_rows_than_the_entry_limit() {
     let (mut most, mut op) = (0, String::new());
     apply_all(TRACES[1], untimed, |name, rows, _| {
         if name != "a tick after it" {
@@ -240,7 +241,7 @@ const FEW_ROWS: [&str; 13] = [
 ];
 
 #[test]
-fn every_verb_has_a_case_or_touches_few_rows() {
+fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     let cases = cases(&world(4096, 0)).into_iter().map(|(_, op)| op).chain([Op::Tick(Tick {})]);
     // See `exchanges.rs`.
     let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
@@ -255,7 +256,7 @@ fn every_verb_has_a_case_or_touches_few_rows() {
 /// How long it takes: figures for the documents, and of a release build a verdict.
 #[test]
 #[ignore = "a measurement, of a release build"]
-fn how_long_a_row_takes() {
+fn how_long_a_row_access_takes() {
     for trace_bytes in TRACES {
         let (mut rows_all, mut time_all, mut longest) = (0, Duration::ZERO, Duration::ZERO);
         apply_all(trace_bytes, crate::common::on_disk::time, |name, rows, time| {

@@ -1,7 +1,8 @@
-//! P12 where it is widest: queues with as many subscriptions as there may be, subscriptions with as many
-//! consumers, transactions that reach as many queues, messages that supersede each other. What an entry
-//! touches has a bound there as well, and what it leaves is done by the ticks after it. `cargo test --release
-//! -p quorate-machine --test machine bounded_wide -- --ignored --nocapture` prints the time of each.
+//! Tests the work limit per entry at maximum fan-out of subscriptions, consumers, queues per transaction and
+//! superseded messages (guarantee P12). Later ticks must finish the deferred work.
+//!
+//! For timings, run
+//! `cargo test --release -p quorate-machine --test machine bounded_wide -- --ignored --nocapture`.
 
 use std::time::Duration;
 
@@ -379,7 +380,7 @@ fn apply_all(worlds: &Worlds, clock: Clock, mut each: impl FnMut(&str, bool, (u6
 }
 
 #[test]
-fn no_entry_touches_more_rows_than_it_may_however_wide_it_is() {
+fn no_entry_touches_more_rows_than_the_limit_at_maximum_fan_out() {
     let mut too_many = Vec::new();
     apply_all(&Worlds::new(Traced(true)), untimed, |name, is_tick, (rows, most), _| {
         let what = format!("{name}{}: {rows} rows", if is_tick { ", a tick" } else { "" });
@@ -394,7 +395,7 @@ fn no_entry_touches_more_rows_than_it_may_however_wide_it_is() {
 /// How long it takes: a figure for the documents, and of a release build a verdict.
 #[test]
 #[ignore = "a measurement, of a release build"]
-fn how_long_the_widest_entries_take() {
+fn how_long_entries_take_at_maximum_fan_out() {
     for traced in [Traced(false), Traced(true)] {
         let mut longest = Duration::ZERO;
         apply_all(&Worlds::new(traced), crate::common::on_disk::time, |name, is_tick, (rows, _), time| {
@@ -410,7 +411,7 @@ fn how_long_the_widest_entries_take() {
 }
 
 #[test]
-fn a_purge_is_refused_while_more_is_held_than_can_go_along() {
+fn purge_is_rejected_while_too_many_messages_are_leased() {
     let mut world = new_world(keyed(1), QueueSettings::default());
     world.one(publish(messages(0, 4096, u64::MAX))).expect("there is room");
     catch_up(&mut world);
@@ -455,7 +456,7 @@ fn behind(names: [&str; 3]) -> World {
 
 /// Their rows would add up over many deleted queues, and one tick would meet them all.
 #[test]
-fn a_deleted_queue_leaves_no_subscription_that_is_behind() {
+fn deleting_a_queue_removes_its_lagging_subscriptions() {
     let mut world = behind(["first", "second", "third"]);
     world.one(Op::DeleteQueue(DeleteQueue { name: queue(), ..DeleteQueue::default() })).expect("it exists");
     quorate_machine::check::check(&world.store).expect("the state is sound");
@@ -463,7 +464,7 @@ fn a_deleted_queue_leaves_no_subscription_that_is_behind() {
 
 /// One subscription's large backlog must not starve the scan of another.
 #[test]
-fn subscriptions_that_are_behind_take_turns() {
+fn lagging_subscriptions_catch_up_in_turn() {
     let names = ["first", "second", "third"];
     let mut world = behind(names);
     let unseen = |world: &World| {

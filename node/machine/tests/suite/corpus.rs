@@ -1,4 +1,4 @@
-//! The first inputs of the fuzz targets, and those that made one fail: `tests/fuzz` goes on from them.
+//! Replays the seed and regression inputs of the fuzz targets in `tests/fuzz`.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn inputs(target: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn entries_leave_a_sound_state() {
+fn fuzz_corpus_entries_preserve_invariants() {
     let mut entries = inputs("entry");
     entries.sort();
     assert!(!entries.is_empty());
@@ -32,7 +32,7 @@ fn entries_leave_a_sound_state() {
 
 /// `held-by-nobody` had a tick look at the same row for ever.
 #[test]
-fn rows_that_lie_end_in_an_error() {
+fn corrupt_corpus_rows_return_an_error() {
     let inputs = inputs("snapshot");
     assert!(inputs.len() > 1);
     for input in inputs {

@@ -1,4 +1,4 @@
-//! P5: a publish enters once, however often it is sent, and gets its positions back.
+//! Tests that a resent publish is stored once and returns its original positions (guarantee P5).
 
 use crate::common::{World, publish};
 use quorate_machine::command::{CloseProducer, Op, Order, Publish};
@@ -32,7 +32,7 @@ fn world() -> (World, (u64, u64)) {
 }
 
 #[test]
-fn a_repeat_gets_its_positions_back() {
+fn duplicate_publish_returns_the_original_positions() {
     let (mut world, session) = world();
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 0));
     world.publish(&["someone else's"]);
@@ -43,7 +43,7 @@ fn a_repeat_gets_its_positions_back() {
 }
 
 #[test]
-fn a_gap_is_refused_and_what_is_missing_can_still_come() {
+fn sequence_gap_is_rejected_and_can_be_filled_later() {
     let (mut world, session) = world();
     assert_eq!(send(&mut world, session, 2, &["b"]), Err(Refusal::SequenceGap { given: 2, last: 0 }));
     assert_eq!(world.stat().length, 0);
@@ -66,7 +66,7 @@ fn receipts_are_kept_until_they_are_acknowledged() {
 }
 
 #[test]
-fn a_new_holder_fences_the_old_one_and_knows_where_it_was() {
+fn reopening_a_session_fences_the_old_producer_and_returns_its_sequence() {
     let (mut world, old) = world();
     assert_eq!(send(&mut world, old, 1, &["a"]), published(&[(1, 1)], 0));
     let opened = world.open("billing");
@@ -77,7 +77,7 @@ fn a_new_holder_fences_the_old_one_and_knows_where_it_was() {
 
 /// Otherwise two clients could share sequence numbers and get receipts for messages that were never stored.
 #[test]
-fn only_the_last_to_open_a_session_resumes_it() {
+fn only_the_latest_producer_can_resume_a_session() {
     let mut world = World::with_queue(Order::None);
     let first = world.open("billing");
     let opened = |epoch, last_seq| {
@@ -97,7 +97,7 @@ fn only_the_last_to_open_a_session_resumes_it() {
 }
 
 #[test]
-fn a_repeat_aimed_at_another_queue_is_not_taken_for_the_original() {
+fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
     let (mut world, session) = world();
     world.create("other", Order::None).expect("the name is free");
     assert_eq!(send(&mut world, session, 1, &["a"]), published(&[(1, 1)], 0));
@@ -110,7 +110,7 @@ fn a_repeat_aimed_at_another_queue_is_not_taken_for_the_original() {
 }
 
 #[test]
-fn an_idle_session_is_forgotten_and_a_busy_one_is_not() {
+fn only_idle_sessions_expire() {
     let (mut world, session) = world();
     world.open("idle");
     world.after(4000);
@@ -123,7 +123,7 @@ fn an_idle_session_is_forgotten_and_a_busy_one_is_not() {
 }
 
 #[test]
-fn a_closed_session_leaves_nothing() {
+fn closing_a_session_deletes_its_state() {
     let (mut world, (producer, epoch)) = world();
     let queue_alone = {
         let mut alone = World::with_queue(Order::None);
@@ -141,7 +141,7 @@ fn a_closed_session_leaves_nothing() {
 }
 
 #[test]
-fn receipts_are_bounded() {
+fn stored_receipts_are_bounded() {
     let (mut world, session) = world();
     let bodies = vec![""; PUBLISH_MESSAGES_MAX];
     let step = PUBLISH_MESSAGES_MAX as u64;

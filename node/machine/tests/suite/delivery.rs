@@ -1,4 +1,4 @@
-//! What a consumer's stream asks the state for: the leases it takes up, and their messages part by part.
+//! Tests the reads behind a consumer's stream: its current leases, and their messages in bounded parts.
 
 use crate::common::World;
 use quorate_machine::command::{Order, Outcome};
@@ -8,7 +8,7 @@ use quorate_machine::read::{held, lease_messages, lease_part};
 /// A stream that registers and then looks at the state must learn of every lease exactly once: from the look,
 /// or from the news of a later entry.
 #[test]
-fn a_look_and_the_news_after_it_are_complete_and_disjoint() {
+fn lease_snapshot_and_later_events_are_complete_and_disjoint() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
@@ -35,7 +35,7 @@ fn a_look_and_the_news_after_it_are_complete_and_disjoint() {
 }
 
 #[test]
-fn parts_of_a_lease_are_bounded_and_leave_nothing_out() {
+fn leased_messages_are_read_completely_in_bounded_parts() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["aaaaaaaaaa", "b", "c"]);
     world.publish(&["dddd", "e"]);
@@ -72,7 +72,7 @@ fn parts_of_a_lease_are_bounded_and_leave_nothing_out() {
 }
 
 #[test]
-fn messages_that_are_gone_are_left_out_of_a_lease() {
+fn reading_a_lease_skips_deleted_messages() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     world.publish(&["b"]);

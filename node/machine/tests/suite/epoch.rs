@@ -1,5 +1,4 @@
-//! After data was lost no number is given out that may have been given out before: what only the lost part
-//! had is stale for ever, and not another message, lease or value (P2, P4).
+//! Tests that positions, tokens and versions are never reused after data loss (guarantees P2 and P4).
 
 use crate::common::{World, positions};
 use quorate_machine::command::{
@@ -24,7 +23,7 @@ fn put(world: &mut World) -> u64 {
 }
 
 #[test]
-fn positions_tokens_versions_and_sessions_go_on_above_what_may_have_been_given_out() {
+fn counters_skip_values_that_may_have_been_issued_before_data_loss() {
     for order in [Order::None, Order::Key, Order::Total] {
         let mut world = World::with_queue(order);
         world.publish(&["a", "b", "c"]);
@@ -48,7 +47,7 @@ fn positions_tokens_versions_and_sessions_go_on_above_what_may_have_been_given_o
 
 /// Somebody who has read more than there is left waits where it is, and is told that the rest is missing.
 #[test]
-fn a_reader_that_knows_lost_messages_goes_on_with_the_next() {
+fn reader_positioned_in_lost_data_resumes_at_the_next_message() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     let start = Start { kind: StartKind::Position.into(), at: 5 };
@@ -65,7 +64,7 @@ fn a_reader_that_knows_lost_messages_goes_on_with_the_next() {
 
 /// Where positions were left out, nothing was published: what a queue retains is counted in messages.
 #[test]
-fn what_was_left_out_counts_for_no_bound() {
+fn skipped_positions_do_not_count_towards_queue_limits() {
     let mut world = World::with_queue(Order::None);
     let retain = Retain { count: 3, until_done: true, ..Retain::default() };
     let queue = QueueSettings { retain, max_length: 5, ..QueueSettings::default() };
@@ -82,7 +81,7 @@ fn what_was_left_out_counts_for_no_bound() {
 }
 
 #[test]
-fn numbers_go_on_by_the_clock_and_above_all_that_there_are_if_that_is_wrong() {
+fn counters_restart_from_the_clock_and_increase_even_if_it_is_wrong() {
     let mut world = World::with_queue(Order::None);
     let next =
         |world: &World, wall_ms| read::numbers_after_loss(&world.store, wall_ms).expect("it can be read");

@@ -1,4 +1,4 @@
-//! What version 5 adds: its gate, and its limits. The model's search checks the routing.
+//! Tests the limits of exchanges, and that they require format version 5. The model tests cover routing.
 
 use prost::Message as _;
 use quorate_machine::command::{
@@ -102,7 +102,7 @@ pub fn everything_new() -> Vec<Op> {
 }
 
 #[test]
-fn an_entry_of_version_4_refuses_all_of_it() {
+fn version_4_entries_reject_exchange_features() {
     for op in everything_new() {
         let entry = Batch { format_version: 4, time_ms: 1, commands: vec![op.clone().into()] }.encode();
         let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
@@ -111,7 +111,7 @@ fn an_entry_of_version_4_refuses_all_of_it() {
 }
 
 #[test]
-fn a_cycle_of_a_forward_rule_and_a_dead_letter_exchange_ends() {
+fn cycle_of_forward_rule_and_dead_letter_exchange_terminates() {
     let brief =
         |name| CreateQueue { queue: QueueSettings { ttl_ms: 1, ..QueueSettings::default() }, ..queue(name) };
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("back".into()) });

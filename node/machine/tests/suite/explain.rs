@@ -1,4 +1,4 @@
-//! Why nothing, or not more, is handed out: each obstacle by its name.
+//! Tests that `explain` reports each reason why messages are not being delivered.
 
 use quorate_machine::command::{Away, Credit, Detach, OnExhausted, Op, Order, Outcome, Pause, Settings};
 use quorate_machine::read::{self, Obstacle};
@@ -37,7 +37,7 @@ fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
 }
 
 #[test]
-fn since_when_nobody_is_there_and_since_when_it_is_paused() {
+fn explain_reports_since_when_a_queue_is_paused_or_has_no_consumers() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     let created_ms = world.clock_ms;
     world.after(5).publish(&["a"]);
@@ -54,7 +54,7 @@ fn since_when_nobody_is_there_and_since_when_it_is_paused() {
 }
 
 #[test]
-fn what_is_parked_or_waits_is_told_in_order_none() {
+fn explain_reports_parked_and_waiting_messages_in_unordered_queues() {
     let mut world = world(Order::None, 1, OnExhausted::Park);
     let one = named(&mut world, 1, 100);
     world.publish(&["x"; 81]);
@@ -70,7 +70,7 @@ fn what_is_parked_or_waits_is_told_in_order_none() {
 }
 
 #[test]
-fn who_gets_everything_in_order_total_is_named() {
+fn explain_names_the_active_consumer_in_total_order() {
     let mut world = world(Order::Total, 0, OnExhausted::Unspecified);
     let (one, _two) = (named(&mut world, 1, 2), named(&mut world, 2, 2));
     world.publish(&["a", "b", "c"]);
@@ -87,7 +87,7 @@ fn who_gets_everything_in_order_total_is_named() {
 
 /// A message with which consumers died waits for one that holds nothing.
 #[test]
-fn what_goes_out_alone_is_told() {
+fn explain_reports_isolated_poison_message_suspects() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     world.publish(&["deadly"]);
     for nth in 1..=2 {

@@ -1,5 +1,5 @@
-//! Which fields, verbs and values there are in each version of entries and rows. An entry of a version may
-//! have what stands in its list and nothing else: an older program would drop it without a word.
+//! Pins the fields, operations and enum values of each format version. An older release would silently drop
+//! any that were added.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -66,7 +66,7 @@ fn with_released_names(field: &str) -> String {
 }
 
 #[test]
-fn what_a_version_has_is_written_down() {
+fn fields_of_each_format_version_match_the_recorded_list() {
     let mut files: Vec<PathBuf> = std::fs::read_dir(at("src/command"))
         .expect("the commands")
         .map(|e| e.expect("a file").path())
@@ -110,7 +110,7 @@ fn what_a_version_has_is_written_down() {
 }
 
 #[test]
-fn a_new_field_a_new_verb_and_a_new_value_would_be_seen() {
+fn detects_new_fields_operations_and_enum_values() {
     let source = "pub struct A {\n    /// Says.\n    #[prost(uint32, tag = \"1\")]\n    pub b: u32,\n}\npub enum C {\n    D = 1,\n}\n";
     let found: Vec<String> = fields(source).into_iter().collect();
     assert_eq!(found, ["A #[prost(uint32, tag = \"1\")] pub b: u32,", "C D = 1,"]);

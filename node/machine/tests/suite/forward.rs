@@ -1,5 +1,5 @@
-//! Forward rules: what a subscription gives up is published to another queue in the same entry, once, and
-//! says where it came from. What cannot be is counted, and what an entry has no room for comes with the next.
+//! Tests forwarding rules, which republish a message to another queue once a subscription gives up on it. The
+//! copy records its origin, failures are counted, and excess work is deferred to later entries.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -64,7 +64,7 @@ fn park(world: &mut World, got: Got, reason: &str) {
 }
 
 #[test]
-fn each_event_is_forwarded_in_its_entry_and_the_copy_says_what_happened() {
+fn forwarding_happens_in_the_same_entry_and_records_the_cause() {
     let queue = QueueSettings { max_length: 3, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     world.publish(&["a", "b"]);
@@ -108,7 +108,7 @@ fn each_event_is_forwarded_in_its_entry_and_the_copy_says_what_happened() {
 }
 
 #[test]
-fn a_copy_is_due_at_once_and_keeps_what_the_message_is_about() {
+fn forwarded_copy_is_due_immediately_and_keeps_its_metadata() {
     let mut world = world(QueueSettings::default(), QueueSettings::default());
     let message = Message {
         id: "order 7".into(),
@@ -141,7 +141,7 @@ fn a_copy_is_due_at_once_and_keeps_what_the_message_is_about() {
 }
 
 #[test]
-fn what_no_queue_takes_is_counted_and_given_up_all_the_same() {
+fn unforwardable_message_is_counted_and_still_given_up() {
     let full = QueueSettings { max_length: 1, ..QueueSettings::default() };
     let traced = QueueSettings { trace_bytes: 1 << 16, ttl_ms: 50, ..QueueSettings::default() };
     let mut world = world(traced, full);
@@ -162,7 +162,7 @@ fn what_no_queue_takes_is_counted_and_given_up_all_the_same() {
 }
 
 #[test]
-fn a_message_does_not_go_round() {
+fn forwarding_does_not_loop() {
     let mut world = World::new();
     let expires = QueueSettings { ttl_ms: 50, ..QueueSettings::default() };
     create(&mut world, "a", Forward::default(), expires);
@@ -208,7 +208,7 @@ fn a_refused_transaction_forwards_nothing() {
 /// Big messages that expire together: none of their entries copies more than it may, the bodies stay until
 /// they were copied, though nobody needs them, and nothing is left of them afterwards.
 #[test]
-fn what_an_entry_has_no_room_for_is_forwarded_by_the_next_ones_in_order() {
+fn forwarding_over_the_work_budget_continues_in_order_in_later_entries() {
     let mut world = world(QueueSettings { ttl_ms: 50, ..QueueSettings::default() }, QueueSettings::default());
     let body = "x".repeat(1 << 20);
     for _ in 0..20 {
@@ -233,7 +233,7 @@ fn what_an_entry_has_no_room_for_is_forwarded_by_the_next_ones_in_order() {
 }
 
 #[test]
-fn a_bounded_number_of_messages_waits_and_the_others_are_counted() {
+fn forwarding_backlog_is_bounded_and_overflow_is_counted() {
     let queue = QueueSettings { max_length: 4000, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     // An entry has hardly any room for copies, and drops as much as it publishes all the same.

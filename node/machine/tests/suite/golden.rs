@@ -1,5 +1,5 @@
-//! The formats are frozen: what version 1 wrote must mean the same for ever. A change here is a new format
-//! version, not a new golden file. `QUORATE_GOLDEN=write` writes only the files that do not exist yet.
+//! Checks released formats against golden files. A change needs a new format version, so
+//! `QUORATE_GOLDEN=write` only creates missing files.
 
 use std::fmt::Write;
 
@@ -31,7 +31,7 @@ fn unhex(text: &str) -> Bytes {
 }
 
 #[test]
-fn the_entries_have_every_verb() {
+fn golden_entries_cover_every_operation() {
     let batches = entries(FORMAT_VERSION).into_iter().map(|entry| Batch::decode(entry).expect("an entry"));
     let verbs = batches.flat_map(|batch| batch.commands).filter_map(|command| command.op);
     crate::common::op_names::assert_every(
@@ -402,7 +402,7 @@ fn publish_all(queue: &str, messages: &[Message]) -> Op {
 }
 
 #[test]
-fn entries_and_the_rows_they_make_are_as_before() {
+fn entries_and_resulting_rows_match_the_golden_files() {
     for version in 1..=FORMAT_VERSION {
         let written: String = entries(version).iter().map(|entry| hex(entry) + "\n").collect();
         assert_eq!(golden(&format!("v{version}.entries"), &written), written);
@@ -432,7 +432,7 @@ fn entries_and_the_rows_they_make_are_as_before() {
 
 /// The golden rows of release `1b0962f`, which has one in each of its tables.
 #[test]
-fn the_rows_of_the_release_with_its_log_in_lmdb_are_upgraded() {
+fn rows_from_the_lmdb_log_release_are_upgraded() {
     let row = |line: &str| line.split_once(' ').map(|(key, value)| (unhex(key).to_vec(), unhex(value)));
     let mut store: MemoryStore = include_str!("../golden/lmdb.rows").lines().filter_map(row).collect();
     assert!(check::check(&store).is_err());

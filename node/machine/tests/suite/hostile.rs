@@ -1,5 +1,5 @@
-//! P11: whatever an entry holds, `apply` answers without a panic, the state stays sound, and what is refused
-//! changes nothing.
+//! Tests that arbitrary entries never cause a panic or break invariants, and that rejected commands change
+//! nothing (guarantee P11).
 
 use crate::common::{Got, World, attach, holder, publish, range};
 use bytes::Bytes;
@@ -163,7 +163,7 @@ fn transacted() -> Transact {
 }
 
 #[test]
-fn the_valid_verbs_are_all_verbs() {
+fn valid_fixtures_cover_every_operation() {
     crate::common::op_names::assert_every(valid(), "add one that finds what it names to `valid` here");
 }
 
@@ -194,7 +194,7 @@ fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn the_valid_batch_is_valid() {
+fn valid_fixture_batch_is_accepted() {
     let mut world = lived_in();
     for op in valid() {
         let reply = world.one(op.clone());
@@ -203,7 +203,7 @@ fn the_valid_batch_is_valid() {
 }
 
 #[test]
-fn the_end_of_time_is_survived() {
+fn maximum_timestamp_does_not_panic() {
     let mut world = lived_in();
     world.clock_ms = u64::MAX;
     world.tick();
@@ -310,7 +310,7 @@ fn a_refused_command_changes_no_row() {
 /// A state says the same whether it is asked or told; what would be carried out, or is a repeat, is not
 /// refused beforehand.
 #[test]
-fn what_is_foreseen_is_what_happens() {
+fn precheck_rejections_match_apply() {
     let mut foreseen = 0;
     let strange = [
         Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
@@ -331,7 +331,7 @@ fn what_is_foreseen_is_what_happens() {
 }
 
 #[test]
-fn a_full_queue_is_foreseen_and_a_repeat_is_not_refused() {
+fn precheck_rejects_a_full_queue_but_allows_duplicates() {
     let mut world = World::new();
     let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
     world
@@ -356,13 +356,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn random_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         survives(&Bytes::from(bytes))?;
     }
 
     /// Valid entries with a few bytes changed, inserted or cut off: near misses reach deeper than noise.
     #[test]
-    fn mutated_entries_are_survived(
+    fn mutated_entries_do_not_panic(
         verbs in prop::sample::subsequence(valid(), 1..6),
         mutations in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0u8..4), 1..5),
     ) {
@@ -383,7 +383,7 @@ proptest! {
 
     /// Any numbers in the fields of commands that name real things.
     #[test]
-    fn random_fields_are_survived(
+    fn random_fields_do_not_panic(
         seqs in any::<[u64; 2]>(),
         lengths in prop::collection::vec(any::<u32>(), 0..4),
         ranges in prop::collection::vec(any::<(u64, u32, u64, i32, u64)>(), 0..5),
@@ -450,7 +450,7 @@ impl Store for Damaged {
 }
 
 #[test]
-fn a_damaged_row_is_an_error_and_no_panic() {
+fn corrupt_row_returns_an_error_without_panicking() {
     let world = lived_in();
     let mut met = 0;
     for (key, _) in world.store.rows() {

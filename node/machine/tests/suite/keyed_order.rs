@@ -1,5 +1,4 @@
-//! Order `key` at work: ten thousand keys, thirty-two consumers that fail, give back, dawdle and die, and for
-//! every key the first acknowledgements come in the order of publishing.
+//! Stress-tests per-key ordering with 10,000 keys and 32 consumers that fail, release, stall and crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +82,7 @@ impl Watched {
 }
 
 #[test]
-fn for_every_key_the_first_acknowledgements_come_in_the_order_of_publishing() {
+fn first_acks_follow_publish_order_for_every_key() {
     let mut world = World::new();
     world.unchecked = true;
     let settings = Settings {

@@ -1,16 +1,14 @@
-//! The rules of the machine, one by one, beside the model that knows them all. One program: each would have
-//! the whole machine compiled into it.
+//! Example-based tests of the state machine. They share one binary to save compile time.
 
 mod common;
 
-mod acts;
+mod audit_log;
 mod batched;
 mod batched_rows;
 mod bounded;
 mod bounded_ops;
 mod bounded_wide;
 mod corpus;
-mod deaths;
 mod dedup;
 mod delivery;
 mod epoch;
@@ -18,7 +16,6 @@ mod exchanges;
 mod explain;
 mod fields;
 mod forward;
-mod garbage;
 mod golden;
 mod hostile;
 mod keyed_order;
@@ -26,6 +23,8 @@ mod lockstep;
 mod namespaces;
 mod owners;
 mod parked;
+mod poison_messages;
+mod queue_deletion;
 mod retain;
 mod settle;
 mod tombstone;

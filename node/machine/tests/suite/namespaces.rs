@@ -1,4 +1,4 @@
-//! Namespaces: apart from each other, within their quotas, and never the same again.
+//! Tests namespace isolation, quotas, deletion and recreation.
 
 use crate::common::{World, attach, publish};
 use quorate_machine::command::{
@@ -39,7 +39,7 @@ fn first_position(outcome: &Result<Reply, Refusal>) -> u64 {
 }
 
 #[test]
-fn names_are_apart_and_sessions_do_not_reach_over() {
+fn namespaces_isolate_names_and_sessions() {
     let mut world = World::with_queue(Order::None);
     world.one(put("shop", 0, Some(Quotas::default()))).expect("created");
     world.one(create("shop", "jobs")).expect("the name is free there");
@@ -55,7 +55,7 @@ fn names_are_apart_and_sessions_do_not_reach_over() {
 }
 
 #[test]
-fn a_quota_holds_exactly() {
+fn quota_is_enforced_exactly() {
     let mut world = World::new();
     let quotas = Quotas { queues: 2, subscriptions: 3, consumers: 1, bytes: 100, ..Quotas::default() };
     world.one(put("shop", 0, Some(quotas))).expect("created");
@@ -93,7 +93,7 @@ fn a_quota_holds_exactly() {
 }
 
 #[test]
-fn one_that_is_deleted_leaves_its_names_and_nothing_else() {
+fn deleted_namespace_leaves_only_a_tombstone() {
     let mut world = World::new();
     world.one(put("shop", 0, Some(Quotas::default()))).expect("created");
     world.one(create("shop", "jobs")).expect("created");
@@ -129,7 +129,7 @@ fn one_that_is_deleted_leaves_its_names_and_nothing_else() {
 }
 
 #[test]
-fn names_beyond_the_bound_raise_the_floor() {
+fn evicting_a_namespace_tombstone_raises_the_starting_position() {
     let mut world = World { unchecked: true, ..World::new() };
     for at in 0..=NAMESPACES_MAX {
         let name = format!("n{at:05}");

@@ -1,4 +1,5 @@
-//! What version 2 changes, on the machine and the model in lockstep. Entries of version 1 keep their meaning.
+//! Tests the changes in format version 2, such as permission checks on the owners of rules and routes,
+//! against the reference model. Version 1 entries keep their meaning.
 
 use bytes::Bytes;
 use prost::Message as _;

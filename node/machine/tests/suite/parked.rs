@@ -1,4 +1,4 @@
-//! Parked messages that are redriven or discarded by a job, at a rate or in bounded steps.
+//! Tests the background jobs that redrive or discard parked (dead-lettered) messages.
 
 use crate::common::{World, positions};
 use quorate_machine::command::{Action, Op, Order, Outcome, Selector, Unpark};
@@ -41,7 +41,7 @@ fn parked_in(order: Order, bodies: &[&str]) -> World {
 }
 
 #[test]
-fn a_redrive_with_a_rate_is_never_ahead_of_it() {
+fn redrive_never_exceeds_its_rate() {
     let mut world = parked(&["a", "b", "c", "d", "e"]);
     assert_eq!(unpark(&mut world, Action::Redrive, 4), (1, 1), "one at once, the others as a job");
     assert_eq!(positions(&world.got()), [1]);
@@ -55,7 +55,7 @@ fn a_redrive_with_a_rate_is_never_ahead_of_it() {
 }
 
 #[test]
-fn a_job_leaves_alone_what_was_published_after_it() {
+fn discard_job_ignores_messages_published_after_it_started() {
     let mut world = parked(&["a", "b"]);
     assert_eq!(unpark(&mut world, Action::Discard, 1), (1, 1));
     world.publish(&["later"]);
@@ -71,7 +71,7 @@ fn a_job_leaves_alone_what_was_published_after_it() {
 
 /// What it redrove is parked again before it is over, and is one run with what lies behind its end.
 #[test]
-fn a_job_ends_where_it_was_to_end_whatever_is_parked_again() {
+fn redrive_job_ends_even_if_messages_are_parked_again() {
     let mut world = parked(&["a", "b"]);
     let command = Unpark {
         queue: "jobs".into(),
@@ -91,7 +91,7 @@ fn a_job_ends_where_it_was_to_end_whatever_is_parked_again() {
 }
 
 #[test]
-fn a_large_redrive_goes_on_in_bounded_steps() {
+fn large_redrive_runs_in_bounded_steps() {
     for (order, action) in [
         (Order::None, Action::Redrive),
         (Order::Key, Action::Redrive),

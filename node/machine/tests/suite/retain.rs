@@ -1,5 +1,4 @@
-//! What a queue retains: in bounded steps, without a trace, and never so little that what was just published
-//! is gone.
+//! Tests that retention evicts in bounded steps, leaks no rows and always keeps the newest batch.
 
 use crate::common::{World, positions};
 use bytes::Bytes;
@@ -87,7 +86,7 @@ fn let_go(world: &mut World) -> u64 {
 }
 
 #[test]
-fn a_new_bound_lets_go_in_bounded_steps() {
+fn new_retention_limit_evicts_in_bounded_steps() {
     for until_done in [false, true] {
         let mut world = create(Retain { for_ms: 1_000_000, ..NONE });
         publish_singly(&mut world, MANY);
@@ -112,7 +111,7 @@ fn a_new_bound_lets_go_in_bounded_steps() {
 }
 
 #[test]
-fn one_publish_that_lets_go_of_many_batches_does_so_in_bounded_steps() {
+fn publish_evicts_many_batches_in_bounded_steps() {
     let mut world = create(Retain { count: MANY, ..NONE });
     publish_singly(&mut world, MANY);
     assert_eq!(first(&world), 1);
@@ -125,7 +124,7 @@ fn one_publish_that_lets_go_of_many_batches_does_so_in_bounded_steps() {
 }
 
 #[test]
-fn what_gets_too_old_at_once_leaves_in_bounded_steps() {
+fn age_limit_evicts_in_bounded_steps() {
     let mut world = create(Retain { for_ms: 1_000, ..NONE });
     publish_singly(&mut world, MANY);
     world.rows_max = Some(ROWS);
@@ -138,7 +137,7 @@ fn what_gets_too_old_at_once_leaves_in_bounded_steps() {
 }
 
 #[test]
-fn a_long_batch_of_keys_that_is_too_old_leaves_in_bounded_steps() {
+fn large_keyed_batch_ages_out_in_bounded_steps() {
     let mut world = World::new();
     let retain = Retain { for_ms: 1_000, ..NONE };
     let queue = QueueSettings { retain, ..QueueSettings::default() };
@@ -163,7 +162,7 @@ fn a_long_batch_of_keys_that_is_too_old_leaves_in_bounded_steps() {
 }
 
 #[test]
-fn the_newest_batch_stays_whatever_the_size_and_number() {
+fn newest_batch_is_kept_despite_size_and_count_limits() {
     let mut world = create(Retain { bytes: 1, count: 1, ..NONE });
     world.publish(&["a", "b", "c"]);
     assert_eq!(first(&world), 1);
@@ -176,7 +175,7 @@ fn the_newest_batch_stays_whatever_the_size_and_number() {
 }
 
 #[test]
-fn a_lease_of_what_leaves_is_revoked() {
+fn evicting_a_message_revokes_its_lease() {
     let mut world = create(Retain { count: 2, ..NONE });
     let session = world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
@@ -189,7 +188,7 @@ fn a_lease_of_what_leaves_is_revoked() {
 }
 
 #[test]
-fn the_index_of_the_latest_is_as_large_as_there_are_keys_stored() {
+fn latest_per_key_index_has_one_row_per_stored_key() {
     let mut world = create(Retain { latest_per_key: true, count: 50, ..NONE });
     for round in 0..300u32 {
         let keys: Vec<String> = (0..4).map(|at| format!("k{}", (round * 3 + at) % 40)).collect();
@@ -210,7 +209,7 @@ fn the_index_of_the_latest_is_as_large_as_there_are_keys_stored() {
 }
 
 #[test]
-fn a_page_of_superseded_messages_gets_on() {
+fn paging_advances_through_superseded_messages() {
     let mut world = create(Retain { latest_per_key: true, until_done: true, ..NONE });
     world.unchecked = true;
     for _ in 0..4 {
@@ -228,7 +227,7 @@ fn a_page_of_superseded_messages_gets_on() {
 }
 
 #[test]
-fn a_deleted_queue_leaves_no_deadline() {
+fn deleting_a_queue_removes_its_deadlines() {
     let mut world = create(Retain { for_ms: 5_000, until_done: true, ..NONE });
     world.publish(&["a"]);
     assert_eq!(world.last.as_ref().and_then(|last| last.next_deadline_ms), Some(world.clock_ms + 5_000));
@@ -254,7 +253,7 @@ fn late(world: &World) -> read::Stat {
 }
 
 #[test]
-fn what_a_subscription_has_not_looked_at_yet_may_leave_before_it_does() {
+fn messages_can_be_evicted_before_a_subscription_scans_them() {
     let mut world = create(Retain { for_ms: 1_000_000, ..NONE });
     for _ in 0..3 {
         world.publish(&vec!["m"; 3_000]);
@@ -275,7 +274,7 @@ fn what_a_subscription_has_not_looked_at_yet_may_leave_before_it_does() {
 }
 
 #[test]
-fn everything_may_leave_that_a_subscription_has_not_looked_at() {
+fn entire_unscanned_backlog_can_be_evicted() {
     let mut world = create(Retain { for_ms: 1_000, ..NONE });
     for _ in 0..3 {
         world.publish(&vec!["m"; 500]);
@@ -289,7 +288,7 @@ fn everything_may_leave_that_a_subscription_has_not_looked_at() {
 }
 
 #[test]
-fn what_is_superseded_before_a_subscription_looks_at_it_is_done_for_it() {
+fn subscription_skips_messages_superseded_before_it_scans_them() {
     for until_done in [false, true] {
         let mut world = create(Retain { latest_per_key: true, until_done, ..NONE });
         let keys = |from: u64, to: u64| (from..to).map(|key| key.to_string()).collect::<Vec<_>>();
@@ -310,7 +309,7 @@ fn what_is_superseded_before_a_subscription_looks_at_it_is_done_for_it() {
 }
 
 #[test]
-fn what_waits_to_be_swept_is_not_brought_back_by_new_bounds() {
+fn retention_change_does_not_restore_purged_messages() {
     let mut world = create(NONE);
     world.publish(&["a", "b"]);
     world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it is there");
@@ -323,7 +322,7 @@ fn what_waits_to_be_swept_is_not_brought_back_by_new_bounds() {
 
 /// Whoever keeps a copy of the latest of each key must learn that its copy is of a queue that is gone.
 #[test]
-fn the_positions_of_a_deleted_queue_are_missing_also_where_the_latest_of_each_key_is_retained() {
+fn latest_per_key_reports_positions_of_a_deleted_queue_as_missing() {
     let retain = Retain { latest_per_key: true, ..NONE };
     let mut world = create(retain);
     publish_keys(&mut world, &["a".into(), "b".into()]).expect("they have keys");

@@ -1,4 +1,4 @@
-//! P4, P9: leases, tokens, and what becomes of messages, with order `none`.
+//! Tests leases, fencing tokens, acknowledgements and retries in unordered queues (guarantees P4 and P9).
 
 use crate::common::{BACKOFF_MS, Got, LEASE_MS, World, attach, positions, publish, range, reasons};
 use quorate_machine::command::{Op, Order, Outcome, Settle, SettleRange};
@@ -11,7 +11,7 @@ fn held_by(got: &[Got], consumer: u64) -> Vec<u64> {
 }
 
 #[test]
-fn an_old_token_settles_nothing() {
+fn stale_lease_token_is_rejected() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     let slow = world.attach(1, 1);
@@ -36,7 +36,7 @@ fn an_old_token_settles_nothing() {
 }
 
 #[test]
-fn each_message_of_a_range_is_judged_on_its_own() {
+fn each_message_in_a_range_is_validated_separately() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d", "e"]);
     let session = world.attach(1, 4);
@@ -89,7 +89,7 @@ fn the_backoff_doubles_up_to_its_bound_and_a_delay_overrides_it() {
 }
 
 #[test]
-fn an_extension_moves_the_deadline_only() {
+fn lease_extension_changes_only_the_deadline() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
@@ -119,7 +119,7 @@ fn waiting_consumers_take_turns() {
 }
 
 #[test]
-fn a_large_credit_does_not_take_a_small_backlog_from_the_others() {
+fn consumer_with_large_credit_does_not_starve_others() {
     let mut world = World::with_queue(Order::None);
     let greedy = world.attach(1, 60_000).consumer;
     let modest = world.attach(2, 1).consumer;
@@ -132,7 +132,7 @@ fn a_large_credit_does_not_take_a_small_backlog_from_the_others() {
 }
 
 #[test]
-fn what_came_back_goes_out_before_what_is_new() {
+fn returned_messages_are_delivered_before_new_ones() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c", "d"]);
     let first = world.attach(1, 3);
@@ -167,7 +167,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
 }
 
 #[test]
-fn deliveries_coalesce_over_an_entry() {
+fn deliveries_within_an_entry_are_coalesced() {
     let mut world = World::with_queue(Order::None);
     world.attach(1, 100);
     let one = || Op::Publish(publish("jobs", (0, 0), 0, &["x"]));
@@ -204,7 +204,7 @@ fn a_message_is_kept_until_its_whole_chunk_is_done() {
 }
 
 #[test]
-fn a_settle_is_bounded() {
+fn settle_request_size_is_limited() {
     let mut world = World::with_queue(Order::None);
     let session = world.attach(1, 1);
     let got = Got { consumer: session.consumer, position: 1, token: 1, attempt: 1 };

@@ -1,5 +1,5 @@
-//! Positions and tokens of a name are never used again, whatever is deleted and made again: what is late
-//! names nothing (P2, P4, P9).
+//! Tests that recreated queues and subscriptions never reuse positions or lease tokens, so that late requests
+//! cannot affect them (guarantees P2, P4 and P9).
 
 use crate::common::{Got, World, publish, range};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ fn start(at: u64) -> Start {
 }
 
 #[test]
-fn positions_and_tokens_go_on_when_a_queue_is_made_again() {
+fn recreated_queue_continues_positions_and_tokens() {
     let (mut world, old, new) = made_again();
     assert_eq!((new.position, new.token), (4, 4));
     for times in 1..4 {
@@ -100,7 +100,7 @@ fn a_late_transaction_of_a_deleted_queue_changes_nothing() {
 }
 
 #[test]
-fn what_names_a_position_of_a_deleted_queue_finds_nothing() {
+fn positions_of_a_deleted_queue_match_no_message() {
     let (mut world, old, _) = made_again();
     let reschedule = Reschedule { queue: "jobs".into(), position: old[0].position, ..Reschedule::default() };
     assert_eq!(world.one(Op::Reschedule(reschedule)), Err(Refusal::UnknownMessage(1)));
@@ -143,7 +143,7 @@ fn take(world: &mut World, subscription: &str, name: u8) -> Got {
 }
 
 #[test]
-fn tokens_go_on_when_a_subscription_is_made_again() {
+fn recreated_subscription_continues_lease_tokens() {
     let mut world = World::with_queue(Order::None);
     let make = |world: &mut World, name: &str| {
         let (queue, name) = ("jobs".into(), name.into());
@@ -177,7 +177,7 @@ fn tokens_go_on_when_a_subscription_is_made_again() {
 }
 
 #[test]
-fn a_seek_does_not_bring_tokens_back() {
+fn seek_does_not_reuse_lease_tokens() {
     let (mut world, _, new) = made_again();
     let seek = Seek { queue: "jobs".into(), to: start(new.position), ..Seek::default() };
     world.one(Op::Seek(seek)).expect("it is stored");
@@ -186,7 +186,7 @@ fn a_seek_does_not_bring_tokens_back() {
 }
 
 #[test]
-fn names_beyond_the_bound_raise_the_floor_and_are_never_used_again() {
+fn evicting_tombstones_never_causes_number_reuse() {
     let mut world = World { unchecked: true, ..World::new() };
     let named = |number: u64| format!("reply-{number}");
     let life = |number: u64, messages: usize| {

@@ -1,4 +1,4 @@
-//! P2, P3: order `total`. One consumer is active, and nothing overtakes, whatever goes wrong.
+//! Tests totally ordered queues: one active consumer, and no reordering on failure (guarantees P2 and P3).
 
 use crate::common::{BACKOFF_MS, LEASE_MS, World, positions, range};
 use quorate_machine::command::{Order, Outcome, SettleRange};
@@ -14,7 +14,7 @@ fn five() -> World {
 }
 
 #[test]
-fn only_the_first_of_the_attached_is_active() {
+fn only_the_first_attached_consumer_is_active() {
     let mut world = five();
     let first = world.attach(1, 2);
     assert_eq!(positions(&world.got()), [1, 2]);
@@ -28,7 +28,7 @@ fn only_the_first_of_the_attached_is_active() {
 }
 
 #[test]
-fn a_retry_holds_up_what_is_behind_it() {
+fn retry_blocks_later_messages() {
     let mut world = five();
     world.attach(1, 10);
     let got = world.got();
@@ -50,7 +50,7 @@ fn a_retry_holds_up_what_is_behind_it() {
 }
 
 #[test]
-fn a_release_goes_out_again_before_all_others() {
+fn released_message_is_redelivered_first() {
     let mut world = five();
     world.attach(1, 3);
     let got = world.got();
@@ -61,7 +61,7 @@ fn a_release_goes_out_again_before_all_others() {
 }
 
 #[test]
-fn an_expired_lease_takes_the_later_ones_with_it() {
+fn lease_expiry_revokes_later_leases() {
     let mut world = five();
     let session = world.attach(1, 2);
     let early = world.got();
@@ -79,7 +79,7 @@ fn an_expired_lease_takes_the_later_ones_with_it() {
 }
 
 #[test]
-fn an_extended_lease_before_an_expired_one_stays() {
+fn extended_lease_survives_expiry_of_a_later_one() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();
@@ -91,7 +91,7 @@ fn an_extended_lease_before_an_expired_one_stays() {
 }
 
 #[test]
-fn a_settle_acknowledges_before_it_gives_back() {
+fn acks_are_applied_before_messages_are_returned() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();
@@ -106,7 +106,7 @@ fn a_settle_acknowledges_before_it_gives_back() {
 }
 
 #[test]
-fn a_range_that_fails_as_a_whole_counts_for_all_of_it() {
+fn retrying_a_range_counts_an_attempt_for_each_message() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();

@@ -1,5 +1,4 @@
-//! Traces: what became of a message, in the words of whoever asks for it; and no more of it than was asked
-//! for.
+//! Tests the recording of each message's lifecycle, and the size limit on those traces.
 
 use crate::common::{LEASE_MS, World, attach, publish};
 use quorate_machine::command::{
@@ -50,7 +49,7 @@ fn consumer(name: &str) -> Op {
 }
 
 #[test]
-fn a_trace_says_who_published_a_message_who_had_it_and_what_came_of_it() {
+fn trace_records_publisher_consumers_and_outcome() {
     let mut world = World::new();
     let permissions = vec![Permission::Admin.into()];
     let grants = vec![Grant { namespace: "*".into(), pattern: "*".into(), permissions, ..Grant::default() }];
@@ -80,7 +79,7 @@ fn a_trace_says_who_published_a_message_who_had_it_and_what_came_of_it() {
 }
 
 #[test]
-fn a_trace_has_as_many_bytes_as_its_queue_says_and_forgets_the_oldest() {
+fn trace_evicts_oldest_events_at_its_byte_limit() {
     let mut world = World::new();
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     let name =
@@ -97,7 +96,7 @@ fn a_trace_has_as_many_bytes_as_its_queue_says_and_forgets_the_oldest() {
 }
 
 #[test]
-fn a_trace_that_is_not_wanted_any_more_goes_with_the_ticks_and_so_does_a_deleted_queues() {
+fn ticks_remove_traces_when_disabled_or_the_queue_is_deleted() {
     for deleted in [false, true] {
         let mut world = World::new();
         world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
@@ -129,7 +128,7 @@ fn a_trace_that_is_not_wanted_any_more_goes_with_the_ticks_and_so_does_a_deleted
 
 /// An entry that writes much, and may do little, removes a part of what is too much by then.
 #[test]
-fn what_an_entry_has_no_room_to_forget_is_left_to_ticks() {
+fn trace_eviction_over_the_work_budget_is_deferred_to_ticks() {
     let mut world = World { unchecked: true, rows_max: Some(1), ..World::new() };
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {
@@ -151,7 +150,7 @@ fn what_an_entry_has_no_room_to_forget_is_left_to_ticks() {
 }
 
 #[test]
-fn a_message_that_never_was_has_no_trace() {
+fn nonexistent_message_has_no_trace() {
     let mut world = World::new();
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for position in [0, 1, u64::MAX] {

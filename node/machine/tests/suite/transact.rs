@@ -1,5 +1,4 @@
-//! Transactions: bad ones are refused with what is wrong and change nothing, good ones happen once, and
-//! whatever the bytes are, `apply` answers.
+//! Tests that valid transactions apply once, and that invalid or corrupt ones fail without effect.
 
 use crate::common::{Got, World, publish, range};
 use bytes::Bytes;
@@ -75,7 +74,7 @@ fn done(outcome: Outcome) -> Transacted {
 }
 
 #[test]
-fn a_step_happens_once_however_often_it_is_sent() {
+fn resent_transaction_is_applied_once() {
     let (mut world, got) = world();
     let first = done(world.one(Op::Transact(step(&got))));
     assert_eq!((first.published[0].positions[0].first_position, &first.versions[..]), (4, &[1][..]));
@@ -156,7 +155,7 @@ fn a_refused_transaction_changes_no_row() {
 }
 
 #[test]
-fn a_message_goes_to_every_queue_with_a_route_for_it() {
+fn message_reaches_every_queue_with_a_matching_route() {
     let (mut world, _) = world();
     for (name, route) in [("eu", "orders.eu.*"), ("new", "orders.*.new"), ("all", ">")] {
         let routes = vec![route.to_owned()];
@@ -178,7 +177,7 @@ fn a_message_goes_to_every_queue_with_a_route_for_it() {
 }
 
 #[test]
-fn a_key_of_the_state_goes_when_its_time_is_over() {
+fn kv_key_expires_after_its_ttl() {
     let (mut world, _) = world();
     let put = vec![Put { ttl_ms: 50, ..put("lock", "mine") }];
     done(world.one(Op::Transact(Transact { put, ..Transact::default() })));
@@ -197,7 +196,7 @@ fn a_key_of_the_state_goes_when_its_time_is_over() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
-    fn damaged_transactions_are_answered(at in any::<prop::sample::Index>(), with in any::<u8>(), cut in any::<prop::sample::Index>()) {
+    fn corrupt_transactions_do_not_panic(at in any::<prop::sample::Index>(), with in any::<u8>(), cut in any::<prop::sample::Index>()) {
         let (mut world, got) = world();
         let mut all: Vec<Command> = refused(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
             .map(|(_, transact)| Op::Transact(transact).into()).collect();
@@ -243,7 +242,7 @@ impl<S: Store> Store for ColdBodies<'_, S> {
 
 /// A follower would have to fetch the bodies of a backlog from its disk.
 #[test]
-fn the_bodies_that_it_acknowledges_are_not_read_and_go_only_if_it_is_kept() {
+fn acked_bodies_are_not_read_and_are_deleted_only_on_commit() {
     let (mut world, got) = world();
     let settle: Vec<SettleLease> = got.iter().copied().map(ack).collect();
     for (queue, is_kept) in [("full", false), ("jobs", true)] {

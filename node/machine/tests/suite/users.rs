@@ -1,4 +1,4 @@
-//! What a user may do holds exactly from the entry that changed it.
+//! Tests that permission changes take effect exactly at their log entry.
 
 use crate::common::{World, publish};
 use quorate_machine::command::{
@@ -29,7 +29,7 @@ fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
 }
 
 #[test]
-fn a_command_is_held_against_the_users_of_its_entry() {
+fn command_is_authorized_against_the_users_at_its_log_index() {
     let mut world = World::new();
     let create = |name: &str| Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
     let gone = Some(Refusal::AccessChanged);
@@ -62,7 +62,7 @@ fn a_command_is_held_against_the_users_of_its_entry() {
 }
 
 #[test]
-fn somebody_may_always_do_everything() {
+fn last_administrator_cannot_be_locked_out() {
     let mut world = World::new();
     let token = |expires_ms| ApiToken { name: "t".into(), hash: vec![0; 32].into(), expires_ms };
     let without = User { password: String::new(), ..admin() };
@@ -81,7 +81,7 @@ fn somebody_may_always_do_everything() {
 }
 
 #[test]
-fn no_hash_is_in_what_debug_prints() {
+fn debug_output_omits_credential_hashes() {
     let user = User {
         tokens: vec![ApiToken { name: "t".into(), hash: vec![77; 32].into(), expires_ms: 0 }],
         ..admin()

@@ -1,4 +1,4 @@
-//! P11, P12: what no state can make right is refused at once, whoever looks, and changes nothing.
+//! Tests that commands that are invalid in any state are rejected without effect (guarantees P11 and P12).
 
 use crate::common::{World, holder, publish};
 use bytes::Bytes;
@@ -106,7 +106,7 @@ fn invalid() -> Vec<(Op, &'static str)> {
 
 /// The leader and the machine look at the same, and what is said about it is short.
 #[test]
-fn what_is_unlawful_is_refused_before_it_is_looked_at_and_when_it_is_applied() {
+fn invalid_commands_are_rejected_by_both_validate_and_apply() {
     for (op, expected) in invalid() {
         let refusal = op.validate().expect_err("unlawful");
         assert!(

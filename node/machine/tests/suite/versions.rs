@@ -1,5 +1,4 @@
-//! What a program cannot read it says so, and changes nothing: an entry of another version, an unknown verb,
-//! an unknown field.
+//! Tests that an entry with an unknown version, operation or field is reported and not applied.
 
 use crate::common::World;
 use bytes::Bytes;
@@ -47,7 +46,7 @@ fn applied(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applied {
 }
 
 #[test]
-fn an_entry_of_another_version_is_not_read() {
+fn entry_with_an_unsupported_version_is_unreadable() {
     let entry = of_version(2, vec![tick()]);
     assert_eq!(unreadable(OLD, &entry), Unreadable::Version { found: 2, reads: OLD });
     let later = Versions { reads_from: 2, ..NEXT };
@@ -60,7 +59,7 @@ fn an_entry_of_another_version_is_not_read() {
 }
 
 #[test]
-fn an_unknown_verb_and_an_unknown_field_are_not_read() {
+fn unknown_operation_or_field_makes_an_entry_unreadable() {
     // Field 3 of the batch is a command; verb 99 of it, and a field 15 of a tick.
     assert_eq!(unreadable(OLD, &with(b"\x1a\x03\x9a\x06\x00")), Unreadable::UnknownOp { nth: 1 });
     let tick_with_more = b"\x1a\x04\x52\x02\x78\x07";
@@ -86,20 +85,20 @@ fn a_version_is_raised_once_and_never_lowered() {
 }
 
 #[test]
-fn whoever_does_not_read_the_version_that_is_raised_to_stops_there() {
+fn replica_stops_at_a_raise_to_an_unsupported_version() {
     assert_eq!(unreadable(OLD, &of_version(1, vec![raise(2)])), Unreadable::Raised { to: 2, reads: OLD });
     applied(&mut MemoryStore::new(), OLD, &of_version(1, vec![raise(1)]));
 }
 
 #[test]
-fn the_version_of_an_entry_stands_at_its_beginning() {
+fn entry_starts_with_its_format_version() {
     assert_eq!(of_entry(&of_version(7, vec![tick()])), Some(7));
     assert_eq!(of_entry(&of_version(300, vec![])), Some(300));
     assert_eq!((of_entry(b""), of_entry(b"\xff"), of_entry(b"\x10\x01")), (None, None, None));
 }
 
 #[test]
-fn a_leader_writes_what_is_active_and_what_it_can() {
+fn write_version_is_the_active_version_capped_at_the_supported_one() {
     assert_eq!((NEXT.write(1), NEXT.write(2), NEXT.write(9)), (1, 2, 2));
     assert!(NEXT.read(2) && !NEXT.read(3) && !OLD.read(2) && !OLD.read(0));
     assert_eq!(Versions::OWN.highest(), FORMAT_VERSION);

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_requests_hold_is_free_when_the_answers_end() {
+    async fn dropping_the_response_stream_frees_the_request_stream() {
         let state = Arc::new(tokio::sync::Mutex::new(()));
         let waits = Arc::clone(&state);
         let requests = futures::stream::once(Box::pin(async move {

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hello_serves_its_own_connection_for_a_while() {
+    async fn handshake_expires_and_is_valid_for_one_connection() {
         let mut greeting = Greeting::default();
         let connect = greeting.on_connect();
         connect();

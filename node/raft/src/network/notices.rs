@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_goes_with_the_next_entries_or_by_itself_when_there_are_none() {
+    async fn commit_notice_is_piggybacked_on_entries_or_sent_alone() {
         let (ask, requests) = mpsc::unbounded();
         let mut requests = with_next_entries(requests);
         let from = Instant::now();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_is_sent_before_the_end() {
+    async fn pending_notice_is_sent_before_the_stream_ends() {
         let requests = futures::stream::iter([request(true, 1), request(false, 2)]);
         let sent = with_next_entries(requests).map(|request| request.leader_commit.unwrap().index);
         assert_eq!(sent.collect::<Vec<_>>().await, [1, 2]);

@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_that_stays_is_said_once_and_said_again_when_it_comes_back() {
+    fn problem_is_logged_once_until_it_clears_and_recurs() {
         let mut problem = Problem::default();
         let said = ["empty", "empty", "empty", "back", "empty"].map(|what| problem.is_news(what));
         assert_eq!(said, [true, false, false, true, true]);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_ends_with_its_entries_or_its_bytes() {
+    fn batch_is_limited_by_entry_count_and_bytes() {
         let heard_at = |bytes| {
             let mut batches = InBatches::default();
             Vec::from_iter((1..=33).filter(|index| hears(&mut batches, entry(*index, bytes), index - 1)))
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_waits_only_if_a_later_one_will_follow() {
+    fn commit_notice_is_deferred_only_if_another_will_follow() {
         let batches = &mut InBatches::default();
         assert!(!hears(batches, entry(5, 100), 4));
         assert!(hears(batches, Vec::new(), 5), "a notice");

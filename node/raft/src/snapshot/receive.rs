@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_of_what_the_log_holds_is_not_installed() {
+    async fn snapshot_already_covered_by_the_log_is_not_installed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (_log, log) = log(dir.path(), &vote(4, 1), &[1, 1, 2, 2, 4]).await;
         for (last, expected) in [
@@ -200,7 +200,7 @@ mod tests {
     /// S1 leads again, in term 4, commits X by an entry of its own behind it, and sends S5 a snapshot that
     /// ends at X. S5 has Y, whose term is higher and whose index is the same, and must not say that it has X.
     #[tokio::test]
-    async fn an_entry_of_a_later_term_at_the_same_index_is_not_the_same() {
+    async fn same_index_with_a_later_term_does_not_match() {
         let (x, y) = (id(2, 7), id(3, 7));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (_log, s5) = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;

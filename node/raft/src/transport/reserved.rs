@@ -52,7 +52,7 @@ mod tests {
     use crate::transport::Tcp;
 
     #[tokio::test]
-    async fn nobody_else_gets_a_port_before_its_node_listens() {
+    async fn port_stays_reserved_until_its_node_listens() {
         let reserved = Reserved::new(Arc::new(Tcp));
         for _ in 0..3 {
             let addr = reserved.reserve().await.expect("a port");

@@ -1,4 +1,4 @@
-//! Three real replicas in one process, over TCP, on disks that can hang and say how full they are.
+//! Runs three replicas in one process over TCP, with controllable disk stalls and free space.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -1,5 +1,5 @@
 //! Replicas on real storage.
 
 mod cluster;
+mod disk_faults;
 mod storage;
-mod voters;

@@ -109,7 +109,7 @@ impl RaftStateMachine<Types> for Witnessed {
 }
 
 #[test]
-fn openraft_accepts_the_storage() {
+fn storage_passes_the_openraft_test_suite() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
     runtime.block_on(Suite::test_all(OnDisk)).expect("openraft's suite");
 }
@@ -130,7 +130,7 @@ async fn with_ten_entries(bytes: usize) -> (Guard, LogStore) {
 }
 
 #[tokio::test]
-async fn the_search_for_the_end_of_a_followers_log_reads_little() {
+async fn probing_a_followers_log_end_reads_little_data() {
     let (_guard, mut store) = with_ten_entries(100_000).await;
     for (start, found, what) in [(4, 1, "a probe"), (2, 1, "another probe"), (3, 7, "what follows it")] {
         let entries = store.limited_get_log_entries(start, 10).await.expect("no error");
@@ -141,7 +141,7 @@ async fn the_search_for_the_end_of_a_followers_log_reads_little() {
 /// The task that sends to a follower may still be at an order that is older than the last purge. Nothing to
 /// read is what openraft copes with; an error would end the leader.
 #[tokio::test]
-async fn what_was_purged_is_nothing_to_replicate() {
+async fn reading_purged_entries_for_replication_returns_none() {
     let (_guard, mut store) = with_ten_entries(1).await;
     store.shard_log().purge(id(5)).expect("it is purged");
     for (start, found) in [(0, 0), (5, 0), (6, 4)] {
@@ -152,7 +152,7 @@ async fn what_was_purged_is_nothing_to_replicate() {
 
 /// None of these entries can be decoded, so the search fails if it reads one.
 #[tokio::test]
-async fn the_last_entry_of_each_leader_is_found_without_reading_any() {
+async fn last_entry_of_each_leader_is_found_without_log_reads() {
     let (_guard, mut store, _) = OnDisk.build().await.expect("a store");
     let leaders = [(1, 1), (1, 1), (1, 1), (2, 1), (2, 3), (2, 3), (5, 2), (5, 2), (5, 2), (6, 2)];
     let ids: Vec<_> =

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_named_member_accepts() {
+    async fn only_the_addressed_member_accepts_a_forwarded_connection() {
         let clients = Slots::new("clients", 1);
         assert!(is_accepted(ME, None, &clients).await);
         assert!(!is_accepted(MemberId { node_id: 3, ..ME }, None, &clients).await);
@@ -140,12 +140,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_is_not_believed_without_tls() {
+    async fn forwarded_identity_is_not_trusted_without_tls() {
         assert!(!is_accepted(ME, Some("ada"), &Slots::new("clients", 1)).await);
     }
 
     #[tokio::test]
-    async fn it_counts_against_the_limit_for_clients() {
+    async fn forwarded_connection_counts_towards_the_client_limit() {
         let clients = Slots::new("clients", 1);
         let _in_use = clients.take().expect("a slot").call();
         assert!(!is_accepted(ME, None, &clients).await);

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_protocol_has_every_reason_with_its_status_and_its_details() {
+    fn protocol_docs_list_every_error_reason_with_status_and_details() {
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/protocol.md"))
             .expect("the page");
         let mut given: BTreeMap<Reason, BTreeSet<&str>> = BTreeMap::new();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_and_a_refusal_in_a_stream_say_the_same() {
+    fn grpc_status_and_in_stream_error_are_equivalent() {
         for told in samples() {
             let failure = Failure::new(told.clone());
             let refusal = failure.clone().into_refusal();

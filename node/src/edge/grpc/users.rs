@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wire_and_the_log_number_alike() {
+    fn protocol_and_log_enums_use_the_same_numbers() {
         for number in 0..10 {
             let (wire, log) = (v1::Permission::try_from(number), Permission::try_from(number));
             let wire = wire.map(|one| one.as_str_name().trim_start_matches("PERMISSION_").to_lowercase());

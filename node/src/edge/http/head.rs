@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_begun_head_times_out() {
+    async fn header_timeout_starts_with_the_first_byte() {
         let (mut client, server) = tokio::io::duplex(64);
         let heads = Heads::default();
         let mut server = heads.clone().watch(server);

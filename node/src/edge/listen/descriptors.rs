@@ -46,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_get_what_is_not_reserved() {
+    fn clients_get_the_unreserved_file_descriptors() {
         assert_eq!(for_clients(4096, 1024, 1), 1024 - RESERVED as usize);
         assert_eq!(for_clients(4096, 1 << 20, 3), 4096);
         assert_eq!(for_clients(4096, 100, 1), 1);
     }
 
     #[test]
-    fn the_soft_bound_becomes_the_hard_one() {
+    fn soft_descriptor_limit_is_raised_to_the_hard_limit() {
         let raised = raise();
         let limits = getrlimit(Resource::Nofile);
         assert_eq!(Some(raised), limits.current);

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_say_what_it_wants_is_closed() {
+    async fn connection_that_sends_no_request_is_closed() {
         let slots = Slots::new("tests", 9);
         let (mut client, mut server) = guarded(&slots);
         client.write_all(b"abc").await.expect("room");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_the_first_bytes_it_may_say_nothing() {
+    async fn connection_may_idle_after_its_first_bytes() {
         let slots = Slots::new("tests", 9);
         let (mut client, mut server) = guarded(&slots);
         client.write_all(b"abcd").await.expect("room");
@@ -195,7 +195,7 @@ mod tests {
 
     /// Its client reads nothing, so that nothing is read of it, either.
     #[tokio::test(start_paused = true)]
-    async fn it_ends_when_it_is_written_to_after_its_end() {
+    async fn write_fails_after_the_connection_slot_is_closed() {
         let slots = Slots::new("tests", 1);
         let (_client, mut server) = guarded(&slots);
         server.write_all(b"abcd").await.expect("room");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_ends_when_its_slot_goes_to_another() {
+    async fn connection_closes_when_its_slot_is_reassigned() {
         let slots = Slots::new("tests", 1);
         let (mut client, mut server) = guarded(&slots);
         client.write_all(b"abcd").await.expect("room");

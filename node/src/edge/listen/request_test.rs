@@ -63,7 +63,7 @@ fn free_bytes(budgets: &HalfRead) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_sent_message_holds_its_whole_length_until_it_is_complete_or_gone() {
+async fn partial_message_reserves_its_full_length_until_complete_or_dropped() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
     let (first, second) = (message(LONG), message(100));
@@ -89,7 +89,7 @@ async fn a_half_sent_message_holds_its_whole_length_until_it_is_complete_or_gone
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_the_budget_is_spent_a_long_message_waits_and_what_is_complete_or_short_does_not() {
+async fn exhausted_budget_blocks_only_large_incomplete_messages() {
     let budgets = budgets();
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut others = [gathered(half(), &budgets), gathered(half(), &budgets)];
@@ -105,7 +105,7 @@ async fn where_the_budget_is_spent_a_long_message_waits_and_what_is_complete_or_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_the_budget_for_too_long_is_refused() {
+async fn waiting_for_memory_budget_times_out() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = gathered(half(), &budgets);
@@ -116,7 +116,7 @@ async fn who_waits_for_the_budget_for_too_long_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_one_connection_one_message_waits() {
+async fn only_one_message_per_connection_waits_for_budget() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = gathered(half(), &budgets);
@@ -137,7 +137,7 @@ async fn of_one_connection_one_message_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_was_begun_has_a_deadline_and_between_messages_there_is_none() {
+async fn read_deadline_applies_within_a_message_but_not_between_messages() {
     let budgets = budgets();
     let (took, says) = refused(&mut gathered(vec![message(500)[..9].to_vec()], &budgets)).await;
     assert!(took >= MESSAGE_TIMEOUT && took < 2 * MESSAGE_TIMEOUT, "{took:?}");
@@ -154,7 +154,7 @@ async fn a_message_that_was_begun_has_a_deadline_and_between_messages_there_is_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_length_that_no_service_takes_holds_nothing() {
+async fn oversized_length_prefix_reserves_no_memory() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
     let mut body = gathered(vec![header(u32::MAX as usize)], &budgets);

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_connection_takes_the_place_of_the_longest_idle_one() {
+    async fn new_connection_evicts_the_longest_idle_one() {
         let slots = Slots::new("tests", 3);
         let used = slots.take().expect("a slot");
         let call = used.call();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_all_are_in_use_a_new_one_is_refused_until_one_goes() {
+    async fn new_connection_is_refused_while_all_slots_are_busy() {
         let slots = Slots::new("tests", 2);
         let (one, two) = (slots.take().expect("a slot"), slots.take().expect("a slot"));
         let calls = (one.call(), two.call(), two.call());
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_idle_for_too_long_is_swept_and_what_is_in_use_is_not() {
+    async fn idle_timeout_closes_only_idle_connections() {
         let slots = Slots::with_idle_max("tests", 9, Duration::from_secs(10));
         let (idle, used) = (slots.take().expect("a slot"), slots.take().expect("a slot"));
         let call = used.call();

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_says_whose_it_is_and_is_not_printed() {
+    fn token_identifies_its_user_and_is_redacted() {
         let token = Secret::new("qrt_0123abcd_ada_l".into());
         assert_eq!(user_of(&token), Some("ada_l"));
         assert!(token.has_hash(&token.hash()) && !token.has_hash(&[0; 32]) && !token.has_hash(b""));

@@ -40,7 +40,7 @@ fn issuer(keys: Keys) -> Issuer {
 }
 
 #[test]
-fn a_token_is_invalid_only_after_the_keys_were_fetched_for_it() {
+fn token_is_declared_invalid_only_after_refreshing_the_keys() {
     let ((_, old), (key, new)) = (key("a"), key("b"));
     let jwt = Jwt::new(Issuer { user_claim: "email".into(), ..issuer(Keys::Url("https://sso".into())) });
     let jwt = jwt.expect("no file");
@@ -62,7 +62,7 @@ fn a_token_is_invalid_only_after_the_keys_were_fetched_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_the_issuer_signed_for_this_cluster_and_this_time_holds() {
+async fn jwt_needs_a_valid_signature_issuer_audience_and_time() {
     let dir = std::env::temp_dir().join(format!("quorate-jwt-{}", std::process::id()));
     let ((first, told), (second, other)) = (key("a"), key("b"));
     std::fs::write(&dir, json!({ "keys": [told] }).to_string()).expect("written");
@@ -96,7 +96,7 @@ async fn only_what_the_issuer_signed_for_this_cluster_and_this_time_holds() {
 }
 
 #[test]
-fn fetched_keys_stay_until_there_are_better_ones_and_a_missing_one_is_asked_for() {
+fn keys_are_cached_until_replaced_and_an_unknown_key_triggers_a_fetch() {
     let ((first, told), (second, other)) = (key("a"), key("b"));
     let keys = Keys::Url("https://sso/keys".into());
     let jwt = Jwt::new(issuer(keys)).expect("no file");
@@ -117,7 +117,7 @@ fn fetched_keys_stay_until_there_are_better_ones_and_a_missing_one_is_asked_for(
 }
 
 #[test]
-fn a_token_of_a_user_with_two_dots_is_no_jwt() {
+fn api_token_with_two_dots_is_not_mistaken_for_a_jwt() {
     assert!(!is_one(&Secret::new("qrt_0123abcd_ops.eu.prod".into())));
 }
 

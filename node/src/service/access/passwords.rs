@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_right_password_is_right_and_is_remembered_for_its_revision() {
+    async fn password_is_verified_and_cached_per_user_revision() {
         let passwords = Passwords::new(Arc::new(Threads), || [9; 16]);
         let (right, wrong) = (Secret::new("correct horse".into()), Secret::new("correct house".into()));
         let Ok(hash) = passwords.hash(right.clone()).await else { panic!("nobody waits") };

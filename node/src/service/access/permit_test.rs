@@ -21,7 +21,7 @@ fn user(by: Proof, grants: Vec<Grant>) -> Principal {
 }
 
 #[test]
-fn only_what_is_granted_is_permitted() {
+fn access_requires_a_matching_grant() {
     use Permission::{Admin, Consume, Manage, Peek, Publish};
     let ada = user(
         Proof::Token("ci".into()),
@@ -67,7 +67,7 @@ fn only_what_is_granted_is_permitted() {
 }
 
 #[test]
-fn nobody_changes_itself_with_a_token_that_may_have_been_stolen() {
+fn token_alone_does_not_let_a_user_modify_their_own_account() {
     let (token, password) = (Proof::Token("ci".into()), Proof::Password);
     assert!(user(password.clone(), Vec::new()).permit("", Need::Self_("ada")).is_ok());
     assert!(user(password, Vec::new()).permit("", Need::Self_("ben")).is_err());
@@ -77,7 +77,7 @@ fn nobody_changes_itself_with_a_token_that_may_have_been_stolen() {
 }
 
 #[test]
-fn commands_need_what_they_touch() {
+fn commands_require_permission_on_every_resource_they_touch() {
     let encoded = |subject: &str| Message { subject: subject.into(), ..Message::default() }.encode_to_vec();
     let (lengths, messages) = Publish::pack(&[encoded("eu.a"), encoded("eu.b")]);
     let (other_lengths, others) = Publish::pack(&[encoded("eu.a"), encoded("us.b")]);

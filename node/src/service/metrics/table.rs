@@ -155,7 +155,7 @@ mod tests {
 
     /// `QUORATE_GOLDEN=write` writes the page.
     #[test]
-    fn the_page_has_every_metric() {
+    fn every_metric_is_documented() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
         let written = std::fs::read_to_string(path).expect("the page");
         let text = written.split("| metric |").next().expect("what stands before the table");

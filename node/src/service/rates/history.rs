@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_counts_each_queues_publishes_once() {
+    fn total_rate_counts_each_publish_once() {
         let mut history = History::default();
         history.add(1000, &[counters("q", "a", [100, 50, 0]), counters("q", "b", [100, 0, 0])]);
         history.add(3000, &[counters("q", "a", [120, 60, 2]), counters("q", "b", [120, 4, 0])]);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_history_is_bounded_and_keeps_the_busiest() {
+    fn rate_history_is_bounded_and_keeps_the_busiest_queues() {
         let mut history = History::default();
         let mut all: Vec<_> = (0..210).map(|nth| counters(&format!("q{nth:03}"), "s", [0; 3])).collect();
         for step in 1..=1000 {

@@ -14,7 +14,7 @@ fn next(cron: &str, from: jiff::civil::DateTime, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn nights_are_as_long_as_the_clocks_of_the_place_say() {
+fn daily_schedule_follows_daylight_saving_time() {
     // In winter Berlin is an hour ahead of UTC, in summer two.
     let before = date(2026, 3, 27).at(12, 0, 0, 0);
     let wanted = ["2026-03-28T03:30:00Z", "2026-03-29T02:30:00Z", "2026-03-30T02:30:00Z"];
@@ -22,21 +22,21 @@ fn nights_are_as_long_as_the_clocks_of_the_place_say() {
 }
 
 #[test]
-fn a_time_that_does_not_exist_is_the_first_moment_after_the_gap() {
+fn time_skipped_by_dst_fires_right_after_the_gap() {
     // On 2026-03-29 no clock of Berlin shows 02:30: after 01:59 it is 03:00.
     let before = date(2026, 3, 28).at(12, 0, 0, 0);
     assert_eq!(next("30 2 * * *", before, 2), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]);
 }
 
 #[test]
-fn a_time_that_comes_twice_counts_once() {
+fn time_repeated_by_dst_fires_once() {
     // On 2026-10-25 it is 02:30 in Berlin at 00:30 and at 01:30 UTC.
     let before = date(2026, 10, 24).at(12, 0, 0, 0);
     assert_eq!(next("30 2 * * *", before, 2), ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]);
 }
 
 #[test]
-fn lists_and_ranges_follow_the_rule_of_single_times() {
+fn cron_lists_and_ranges_handle_dst_like_single_times() {
     for cron in ["30 2,14 * * *", "30 2-3 * * *"] {
         assert_eq!(next(cron, date(2026, 3, 28).at(23, 0, 0, 0), 1), ["2026-03-29T01:00:00Z"], "{cron}");
         let autumn = next(cron, date(2026, 10, 24).at(23, 0, 0, 0), 2);
@@ -45,7 +45,7 @@ fn lists_and_ranges_follow_the_rule_of_single_times() {
 }
 
 #[test]
-fn what_repeats_every_hour_goes_on_through_both() {
+fn hourly_schedule_continues_through_both_dst_changes() {
     let spring = date(2026, 3, 29).at(0, 45, 0, 0);
     let wanted = ["2026-03-29T00:30:00Z", "2026-03-29T01:30:00Z", "2026-03-29T02:30:00Z"];
     assert_eq!(next("30 * * * *", spring, 3), wanted);
@@ -55,7 +55,7 @@ fn what_repeats_every_hour_goes_on_through_both() {
 }
 
 #[test]
-fn what_cannot_be_read_names_its_field() {
+fn parse_error_names_the_invalid_field() {
     let field = |cron: &str, zone: &str| match Timetable::parse(cron, zone) {
         Err(Refusal::Invalid { field, .. }) => field,
         other => panic!("{:?}", other.err()),

@@ -38,7 +38,7 @@ fn overdue_after(hub: &Hub, waited: Duration) -> Vec<(u64, u64)> {
 
 /// The client was gone before its stream opened, or the answer to its attach was.
 #[test]
-fn a_session_whose_stream_never_opens_is_overdue_in_time() {
+fn session_times_out_if_its_stream_never_opens() {
     let hub = Hub::default();
     hub.tell(attached(1, 1), true);
     assert_eq!(overdue_after(&hub, Duration::from_secs(4)), []);
@@ -48,7 +48,7 @@ fn a_session_whose_stream_never_opens_is_overdue_in_time() {
 }
 
 #[test]
-fn the_news_of_an_attach_that_comes_late_leaves_its_stream_alone() {
+fn late_attach_event_does_not_close_its_own_stream() {
     let hub = Hub::default();
     let mut stream = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 1), true);
@@ -58,7 +58,7 @@ fn the_news_of_an_attach_that_comes_late_leaves_its_stream_alone() {
 }
 
 #[test]
-fn a_later_attach_ends_the_stream_before_it_and_no_earlier_stream_replaces_it() {
+fn newer_attach_replaces_an_older_stream_but_not_vice_versa() {
     let hub = Hub::default();
     let mut first = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 2), true);
@@ -75,7 +75,7 @@ fn a_later_attach_ends_the_stream_before_it_and_no_earlier_stream_replaces_it() 
 }
 
 #[test]
-fn who_does_not_lead_keeps_no_sessions() {
+fn non_leader_tracks_no_sessions() {
     let hub = Hub::default();
     hub.tell(attached(1, 1), false);
     assert_eq!(overdue_after(&hub, TIMEOUT), []);
@@ -84,7 +84,7 @@ fn who_does_not_lead_keeps_no_sessions() {
 /// A session without a stream is muted once. A stream of the same attach that opens after that would hear
 /// nothing: it ends, and its client attaches again.
 #[test]
-fn who_has_no_stream_is_muted_until_the_next_attach() {
+fn disconnected_consumer_is_muted_until_it_reattaches() {
     let hub = Hub::default();
     let (soon, later) = (Duration::from_millis(100), Instant::now() + Duration::from_secs(1));
     let stream = hub.open(1, 1, TIMEOUT);

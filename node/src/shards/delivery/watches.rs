@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_after_the_call_is_not_missed_and_nothing_stays_behind() {
+    async fn watch_sees_later_changes_and_leaks_no_state() {
         let watches = Arc::new(Watches::default());
         let (first, second) = (watches.add("a").unwrap(), watches.add("a").unwrap());
         let changed = first.changed();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_entry_is_closed_before_it_is_too_long_whatever_it_holds() {
+    async fn entry_never_exceeds_its_size_limit() {
         let (queue, mut gathering) = gathering();
         let mut asking = Vec::new();
         for bytes in [4000, 4000, 4000, 0, 50_000, 0, 9_900, 3000] {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_can_wait_shares_the_next_entry_or_has_its_own_after_a_millisecond() {
+    async fn deferrable_command_joins_the_next_entry_or_is_proposed_after_1_ms() {
         let (queue, mut gathering) = gathering();
         let mut asking = Vec::new();
         let mut hand_in = |urgency| {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_has_gone_is_left_out() {
+    async fn commands_of_cancelled_callers_are_dropped() {
         let (queue, mut gathering) = gathering();
         let mut asking = Vec::new();
         for bytes in [1, 2, 3, 9_990, 4, 5] {

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_leader_steps_as_far_as_a_majority_and_again_only_for_a_voter_that_is_new() {
+    fn first_leader_jumps_to_majority_time_and_again_only_when_another_voter_reports() {
         let mut leader_clock = LeaderClock::default();
         let mut with = |wall_ms, unheard| {
             leader_clock.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_on_whatever_its_clock_says() {
+    fn new_leader_continues_cluster_time_regardless_of_its_wall_clock() {
         for wall_ms in [0, THEN - DAY, THEN, THEN + HOUR, u64::MAX] {
             let mut leader_clock = follower();
             assert_eq!(leader_clock.now_ms(Some(2), wall_ms, s(13)), THEN + 3000, "the gap has passed, too");
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_leader_is_drawn_to_its_clock_and_never_jumps_or_stands_still() {
+    fn cluster_time_slews_towards_the_leader_clock_without_jumps_or_stalls() {
         let run = |wall_ms: &dyn Fn(u64) -> u64| {
             let mut leader_clock = follower();
             leader_clock.now_ms(Some(2), wall_ms(0), s(10));
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_in_a_row_are_drawn_as_far_as_one() {
+    fn slew_does_not_depend_on_call_frequency() {
         let mut leader_clock = follower();
         leader_clock.now_ms(Some(2), THEN + HOUR, s(10));
         for micros in 1..=1_000_000 {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_leader_after_an_outage_or_of_a_new_cluster_takes_its_clock() {
+    fn first_leader_after_an_outage_or_bootstrap_adopts_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
         // Entries of before the outage are applied when the new leader's first is: they say nothing.
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_led_and_leads_again_does_not_ask_its_clock_again() {
+    fn reelected_leader_does_not_jump_to_its_wall_clock() {
         let mut leader_clock = LeaderClock::default();
         leader_clock.see(Seen { stamp_ms: 0, term: 1 }, 1, s(0));
         assert_eq!(leader_clock.now_ms(Some(1), THEN, s(1)), THEN);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_stamp_that_is_applied_late_counts() {
+    fn newer_timestamp_applied_late_advances_the_clock() {
         let mut leader_clock = follower();
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
         leader_clock.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_leaders_sets_time_back_by_a_quarter_of_a_second_at_most() {
+    fn leader_change_sets_time_back_by_at_most_250_ms() {
         let mut state = 7u64;
         let mut draw = |below: u64| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_that_gets_here_late_does_not_set_time_back() {
+    fn delayed_timestamp_does_not_set_time_back() {
         let mut leader_clock = follower();
         // Made after a second, applied after five: its leader was cut off, and somebody else led in between.
         leader_clock.see(Seen { stamp_ms: THEN + 1000, term: 1 }, 1, s(15));
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_wait_only_once_for_a_stamp_that_does_not_come() {
+    fn reads_wait_only_once_for_a_missing_timestamp() {
         let mut leader_clock = follower();
         assert_eq!([40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))), [true, true, false, false]);
         leader_clock.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_figures_do_no_harm() {
+    fn extreme_clock_values_are_tolerated() {
         let mut leader_clock = LeaderClock::default();
         leader_clock.see(Seen { stamp_ms: u64::MAX, term: u64::MAX }, 0, s(5));
         leader_clock.now_ms(Some(1), u64::MAX, s(1));

@@ -40,7 +40,7 @@ fn read(bytes: &[u8], piece: usize) -> Result<Summary, Error> {
 }
 
 #[test]
-fn a_backup_says_what_it_is_of_however_it_is_cut_into_pieces() {
+fn backup_metadata_is_read_regardless_of_chunking() {
     let bytes = backup(false);
     let whole = read(&bytes, bytes.len()).unwrap();
     assert_eq!((whole.head.cluster_id, whole.head.last, whole.head.time_ms), ([9; 16], id(1, 0), 77));
@@ -49,7 +49,7 @@ fn a_backup_says_what_it_is_of_however_it_is_cut_into_pieces() {
 }
 
 #[test]
-fn a_backup_that_is_cut_short_longer_or_altered_in_any_byte_is_refused() {
+fn truncated_extended_or_altered_backup_is_rejected() {
     let bytes = backup(false);
     let is_refused = |bytes: &[u8]| matches!(read(bytes, 100), Err(Error::BadBackup { .. }));
     assert!(is_refused(&[&bytes[..], &[0]].concat()));
@@ -64,7 +64,7 @@ fn a_backup_that_is_cut_short_longer_or_altered_in_any_byte_is_refused() {
 }
 
 #[test]
-fn rows_that_the_machine_did_not_write_are_noticed() {
+fn detects_rows_not_written_by_the_state_machine() {
     let refused = read(&backup(true), 100).unwrap_err().to_string();
     assert!(refused.contains("do not match their checksum"), "{refused}");
 }

@@ -65,7 +65,7 @@ fn block(number: usize) -> std::ops::Range<usize> {
 }
 
 #[test]
-fn damage_on_disk_is_an_error_and_never_an_answer() {
+fn corruption_returns_an_error_instead_of_wrong_data() {
     let log = Written::new(&one_by_one(20, 500), true);
     assert_eq!(log.with(&log.bytes).unwrap().len(), 20);
     type Damage = fn(&mut Vec<u8>);
@@ -93,7 +93,7 @@ fn damage_on_disk_is_an_error_and_never_an_answer() {
 
 /// The search for later batches skips what the file system has as never written.
 #[test]
-fn a_batch_behind_a_hole_in_the_file_is_found() {
+fn batch_after_a_file_hole_is_found() {
     let log = Written::new(&one_by_one(20, 500), true);
     let sparse = fs::File::create(&log.file).unwrap();
     for number in (0..10).chain([21, 64]) {
@@ -105,7 +105,7 @@ fn a_batch_behind_a_hole_in_the_file_is_found() {
 
 /// Every byte of the last three batches.
 #[test]
-fn one_wrong_byte_costs_a_write_that_was_under_way_and_nothing_else() {
+fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
     let appends = one_by_one(5, 40);
     let log = Written::new(&appends, false);
     let all: Vec<Record> = appends.concat();
@@ -127,7 +127,7 @@ fn one_wrong_byte_costs_a_write_that_was_under_way_and_nothing_else() {
 
 /// The batch after a torn one may be of another length, and so go to another segment.
 #[test]
-fn a_torn_batch_does_not_come_back_wherever_the_next_one_goes() {
+fn torn_batch_does_not_reappear_after_later_appends() {
     let mut wrong = Vec::new();
     for (torn, next) in [(9000, 200_000), (200_000, 100), (200_000, 200_000), (200_000, 300_000)] {
         let all = [record(1, 0, 100_000), record(2, 1, next)];
@@ -158,7 +158,7 @@ fn a_torn_batch_does_not_come_back_wherever_the_next_one_goes() {
 
 /// A log that goes on after a torn batch is whole again.
 #[test]
-fn what_was_torn_is_written_over() {
+fn torn_write_is_overwritten() {
     let log = Written::new(
         &[one_by_one(3, 40), vec![vec![record(1, 3, 9000), record(1, 4, 9000)]]].concat(),
         false,
@@ -185,7 +185,7 @@ fn what_was_torn_is_written_over() {
 }
 
 #[test]
-fn a_vote_is_never_taken_for_a_write_that_was_torn() {
+fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(async {
         let log = Log::open(&member(tmp.path()), options(), &runner(false)).unwrap();
@@ -204,7 +204,7 @@ proptest! {
     /// Each sector of the last write got there or not, and what was there before is of a segment that was
     /// used before.
     #[test]
-    fn a_torn_write_counts_as_a_whole_or_not_at_all(
+    fn torn_write_is_recovered_fully_or_not_at_all(
         sizes in prop::collection::vec(0..6000usize, 1..5), kept in prop::collection::vec(any::<bool>(), 64), old: u8,
     ) {
         let last: Vec<Record> = sizes.iter().zip(2..).map(|(bytes, index)| record(1, index, *bytes)).collect();

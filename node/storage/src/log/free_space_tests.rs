@@ -54,7 +54,7 @@ async fn fill(log: &ShardLog, mut next: u64) -> u64 {
 }
 
 #[test]
-fn a_full_volume_is_waited_for_and_what_is_purged_is_room_again() {
+fn log_waits_on_a_full_volume_and_reuses_purged_space() {
     runtime().block_on(async {
         let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
         volume.0.store(1 << 40, Ordering::Relaxed);
@@ -118,7 +118,7 @@ async fn sizes_after_purges(volume_bytes: u64) -> Vec<u64> {
 }
 
 #[test]
-fn the_files_keep_their_size_from_the_first_purge_on_where_the_volume_has_ample_room() {
+fn file_sizes_are_stable_after_the_first_purge_given_ample_space() {
     runtime().block_on(async {
         assert_eq!(sizes_after_purges(1 << 40).await, [20; 5]);
         assert!(sizes_after_purges(8 * MIB).await[0] < 20);
@@ -126,7 +126,7 @@ fn the_files_keep_their_size_from_the_first_purge_on_where_the_volume_has_ample_
 }
 
 #[test]
-fn a_log_that_is_closed_while_it_waits_for_room_has_not_failed() {
+fn closing_a_log_that_waits_for_space_is_not_a_failure() {
     runtime().block_on(async {
         let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
         let dir = member(tmp.path());
@@ -153,7 +153,7 @@ fn a_log_that_is_closed_while_it_waits_for_room_has_not_failed() {
 }
 
 #[test]
-fn what_is_owed_counts_against_the_volume_and_the_quota() {
+fn pending_writes_count_against_volume_and_quota() {
     runtime().block_on(async {
         let (tmp, volume) = (tempfile::tempdir().unwrap(), Small::default());
         volume.0.store(100 * MIB, Ordering::Relaxed);

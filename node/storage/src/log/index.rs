@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn records_have_their_leader_whatever_was_cut_off_or_purged() {
+    fn records_keep_their_leader_id_across_truncation_and_purge() {
         let mut index = Index::default();
         for at in 5..10 {
             index.push(id(1 + at / 8, at), place(at as u32));

@@ -24,7 +24,7 @@ fn example() -> Record {
 
 /// A change here is a new version of the format.
 #[test]
-fn the_bytes_of_a_record() {
+fn record_encoding_is_stable() {
     let (value, _) = stored(2, &example(), 0x0102_0304_0506_0708);
     let expected = concat!(
         "51524543",
@@ -45,7 +45,7 @@ fn the_bytes_of_a_record() {
 
 /// A change here is a new version of the format.
 #[test]
-fn the_bytes_of_a_head() {
+fn head_encoding_is_stable() {
     let head = Head {
         last: Some(LogId { term: 3, node: 5, index: 7 }),
         last_sum: 17,
@@ -89,7 +89,7 @@ fn the_bytes_of_a_head() {
 }
 
 #[test]
-fn every_flipped_bit_is_noticed() {
+fn every_bit_flip_is_detected() {
     for length in [0, 1, 7, 100, 300] {
         let record = Record { payload: Bytes::from(vec![0xa5; length]), ..example() };
         let (value, _) = stored(2, &record, 11);
@@ -106,14 +106,14 @@ fn every_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn a_record_in_the_wrong_place_is_noticed() {
+fn misplaced_record_is_detected() {
     let (value, _) = stored(2, &example(), 11);
     assert!(matches!(read(3, 7, &value), Err(Error::Corrupt { .. })));
     assert!(matches!(read(2, 8, &value), Err(Error::Corrupt { .. })));
 }
 
 #[test]
-fn a_newer_record_is_not_called_damaged() {
+fn newer_record_format_is_not_reported_as_corruption() {
     let with = |place: usize, byte: u8| {
         let (mut value, _) = stored(2, &example(), 0);
         value[place] = byte;
@@ -128,7 +128,7 @@ fn a_newer_record_is_not_called_damaged() {
 
 proptest! {
     #[test]
-    fn round_trip(
+    fn records_round_trip(
         shard: u32, term: u64, node: u64, index: u64, kind in 0u8..3, payload: Vec<u8>,
         prev: u64,
     ) {

@@ -36,7 +36,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_log_at_its_bound_keeps_its_files() {
+fn log_at_its_size_limit_reuses_its_files() {
     let tmp = tempfile::tempdir().unwrap();
     let names = life(tmp.path(), async |log| {
         let mut names = Vec::new();
@@ -56,7 +56,7 @@ fn a_log_at_its_bound_keeps_its_files() {
 
 /// With the first block of its former use, the last segment looks like one that was released.
 #[test]
-fn a_lost_write_at_the_beginning_of_a_segment_is_damage() {
+fn lost_write_at_segment_start_is_reported_as_corruption() {
     let tmp = tempfile::tempdir().unwrap();
     let first = ..BLOCK as usize;
     let (path, stale) = life(tmp.path(), async |log| {
@@ -85,7 +85,7 @@ fn a_lost_write_at_the_beginning_of_a_segment_is_damage() {
 }
 
 #[test]
-fn a_segment_loses_its_first_batch_before_it_is_used_again() {
+fn first_batch_is_erased_before_a_segment_is_reused() {
     let tmp = tempfile::tempdir().unwrap();
     let used = Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES).unwrap());
     used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
@@ -98,7 +98,7 @@ fn a_segment_loses_its_first_batch_before_it_is_used_again() {
 }
 
 #[test]
-fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
+fn small_free_segments_are_replaced_to_fit_a_large_batch() {
     let tmp = tempfile::tempdir().unwrap();
     let short = |number| Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES).unwrap());
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
@@ -114,7 +114,7 @@ fn free_segments_that_are_too_short_make_room_for_a_long_batch() {
 }
 
 #[test]
-fn long_batches_share_a_segment_where_there_is_ample_room() {
+fn large_batches_share_a_segment_given_ample_space() {
     const LONG: u64 = 9 << 20;
     for (max_bytes, batches) in [(ALL, 4), (20 * LONG, 1)] {
         let tmp = tempfile::tempdir().unwrap();
@@ -143,7 +143,7 @@ proptest! {
 
     /// Each life appends records, its own or another leader's. It may purge, and may tear its last one.
     #[test]
-    fn crash_after_crash_costs_only_the_torn_batches(
+    fn repeated_crashes_lose_only_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),
     ) {
         let (tmp, mut kept, mut next, mut mark) = (tempfile::tempdir().unwrap(), Vec::<Record>::new(), 0, 0);

@@ -53,7 +53,7 @@ fn end(bytes: &[u8]) -> std::ops::Range<usize> {
 }
 
 #[test]
-fn the_batches_of_a_full_segment_are_read_only_if_it_has_no_summary() {
+fn full_segment_is_scanned_only_if_it_has_no_summary() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..50));
     let all = read(tmp.path()).unwrap();
@@ -75,7 +75,7 @@ fn the_batches_of_a_full_segment_are_read_only_if_it_has_no_summary() {
 
 /// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
 #[test]
-fn the_header_of_a_first_batch_is_believed_only_where_summaries_say_the_same() {
+fn first_batch_header_is_trusted_only_if_summaries_agree() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..50));
     let all = read(tmp.path()).unwrap();
@@ -104,7 +104,7 @@ fn the_header_of_a_first_batch_is_believed_only_where_summaries_say_the_same() {
 
 /// The node died before the summary was written, and the one of the file's former use is there.
 #[test]
-fn a_summary_of_the_past_does_not_count() {
+fn stale_segment_summary_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..150));
     let past = files(tmp.path());
@@ -158,7 +158,7 @@ fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
 }
 
 #[test]
-fn a_start_reads_only_the_batches_behind_an_interim_summary() {
+fn startup_scans_only_batches_after_an_interim_summary() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let batch_of = |index: usize| (index + 1) * BLOCK as usize;
@@ -177,7 +177,7 @@ fn a_start_reads_only_the_batches_behind_an_interim_summary() {
 
 /// The disk kept the summary, and lost batches that it lists.
 #[test]
-fn an_interim_summary_that_no_batch_continues_does_not_count() {
+fn interim_summary_without_a_following_batch_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let path = tmp.path().join("log/segment-1");

@@ -150,12 +150,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 16, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_is_a_list_inline(ops in ops(), tail in prop_oneof![Just(0), Just(5000), Just(1 << 20)]) {
+    fn log_matches_a_list_model_with_inline_io(ops in ops(), tail in prop_oneof![Just(0), Just(5000), Just(1 << 20)]) {
         runtime().block_on(run_model(false, tail, ops));
     }
 
     #[test]
-    fn a_log_is_a_list_with_threads(ops in ops(), tail in prop_oneof![Just(0), Just(5000), Just(1 << 20)]) {
+    fn log_matches_a_list_model_with_threaded_io(ops in ops(), tail in prop_oneof![Just(0), Just(5000), Just(1 << 20)]) {
         runtime().block_on(run_model(true, tail, ops));
     }
 }
@@ -198,7 +198,7 @@ fn completions_come_in_order_and_only_after_the_commit() {
 }
 
 #[test]
-fn a_gap_is_refused_and_changes_nothing() {
+fn append_with_an_index_gap_is_rejected_without_effect() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let log = open_log(&member(tmp.path()), true);
@@ -217,7 +217,7 @@ fn a_gap_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn purging_by_bytes_leaves_about_that_many() {
+fn purge_by_size_retains_about_the_requested_bytes() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -257,7 +257,7 @@ fn files(dir: &DataDir) -> u64 {
 }
 
 #[test]
-fn segments_that_are_purged_are_used_again_and_those_that_are_not_needed_go() {
+fn purged_segments_are_reused_and_surplus_ones_deleted() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let (dir, (fatal, count)) = (member(tmp.path()), counting());
@@ -290,7 +290,7 @@ fn segments_that_are_purged_are_used_again_and_those_that_are_not_needed_go() {
 }
 
 #[test]
-fn a_log_at_its_maximum_waits_and_goes_on_when_there_is_room() {
+fn full_log_blocks_until_space_is_freed() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let (fatal, count) = counting();
@@ -323,7 +323,7 @@ fn a_log_at_its_maximum_waits_and_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn after_a_fatal_error_nothing_succeeds() {
+fn all_operations_fail_after_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let (on_fatal, count) = counting();
@@ -354,7 +354,7 @@ fn after_a_fatal_error_nothing_succeeds() {
 }
 
 #[test]
-fn a_runner_waits_for_its_actors() {
+fn disk_runner_waits_for_its_workers_to_finish() {
     runtime().block_on(async {
         for runner in [Arc::new(Threads) as Arc<dyn DiskRunner>, Arc::new(Inline)] {
             let ran = Arc::new(AtomicUsize::new(0));

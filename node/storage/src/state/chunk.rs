@@ -72,7 +72,7 @@ mod tests {
 
     /// Pinned: a node of another version installs it.
     #[test]
-    fn the_bytes_of_a_chunk() {
+    fn chunk_encoding_is_stable() {
         let mut filling = Filling::new(0);
         filling.push(b"key", b"value");
         filling.push(&[7, 0], b"");

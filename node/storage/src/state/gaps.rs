@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_that_is_there_is_stepped_over(ops in ops()) {
+        fn gap_cache_never_skips_an_existing_row(ops in ops()) {
             let (mut gaps, mut rows, mut gone) = (Gaps::default(), BTreeSet::new(), BTreeSet::new());
             for op in ops {
                 match op {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stretch_grows_and_is_cut() {
+    fn cached_gaps_merge_and_split() {
         let mut gaps = Gaps::default();
         gaps.note(9, b"b", b"f");
         assert_eq!(

@@ -83,7 +83,7 @@ async fn found_in(dir: &Path) -> (Rows, Option<LogId>, Vec<String>) {
 }
 
 #[test]
-fn a_crash_at_any_point_finds_the_state_before_or_the_state_after() {
+fn snapshot_install_is_atomic_across_crashes() {
     runtime().block_on(async {
         let (from, to) = (Node::of(400), Node::of(3));
         to.state.flush().await.unwrap();
@@ -121,7 +121,7 @@ fn a_crash_at_any_point_finds_the_state_before_or_the_state_after() {
 }
 
 #[test]
-fn a_snapshot_is_installed_again_and_again_and_what_is_being_sent_stays_as_it_was() {
+fn repeated_installs_do_not_affect_an_outgoing_snapshot() {
     runtime().block_on(async {
         let (from, to) = (Node::of(30), Node::of(3));
         let mut sent = to.state.snapshot().await.unwrap();
@@ -153,7 +153,7 @@ fn a_snapshot_is_installed_again_and_again_and_what_is_being_sent_stays_as_it_wa
 }
 
 #[test]
-fn who_gives_up_leaves_nothing_and_a_later_snapshot_takes_the_place_of_an_earlier() {
+fn abandoned_snapshot_is_cleaned_up_and_a_newer_one_replaces_an_older() {
     runtime().block_on(async {
         let (from, to) = (Node::of(300), Node::of(3));
         drop(arrived(&from.state, &to.state).await.0);
@@ -171,7 +171,7 @@ fn who_gives_up_leaves_nothing_and_a_later_snapshot_takes_the_place_of_an_earlie
 
 /// Seed 39400048 of 60 s: a follower with a slow disk gave Raft a snapshot that another one had replaced.
 #[test]
-fn no_snapshot_begins_while_one_that_has_arrived_waits_for_its_installation() {
+fn new_snapshot_is_refused_while_one_awaits_installation() {
     runtime().block_on(async {
         let (from, to) = (Node::of(3), Node::new(3, StateOptions::default(), &runner(false)));
         let (replaced, ..) = arrived(&from.state, &to.state).await;
@@ -191,7 +191,7 @@ fn no_snapshot_begins_while_one_that_has_arrived_waits_for_its_installation() {
 }
 
 #[test]
-fn the_error_of_a_chunk_that_nobody_waited_for_is_kept() {
+fn unawaited_chunk_error_is_not_lost() {
     runtime().block_on(async {
         let (from, to) = (Node::of(300), Node::new(3, StateOptions::default(), &runner(false)));
         let mut replaced = to.state.install(0).await.unwrap();
@@ -205,7 +205,7 @@ fn the_error_of_a_chunk_that_nobody_waited_for_is_kept() {
 }
 
 #[test]
-fn a_snapshot_without_room_is_refused_with_figures_and_the_state_goes_on() {
+fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
     runtime().block_on(async {
         // The disk says before it begins that there is none.
         let quick: Arc<dyn DiskRunner> = Arc::new(Quick);
@@ -242,7 +242,7 @@ fn a_snapshot_without_room_is_refused_with_figures_and_the_state_goes_on() {
 }
 
 #[test]
-fn the_map_of_a_snapshot_grows_as_it_arrives() {
+fn memory_map_grows_while_receiving_a_snapshot() {
     runtime().block_on(async {
         let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 27 };
         let options = StateOptions { map, ..StateOptions::default() };

@@ -76,7 +76,7 @@ mod tests {
     proptest! {
         /// They differ late, around the end of the head, and often only by zeros.
         #[test]
-        fn keys_are_ordered_as_their_bytes(
+        fn keys_sort_bytewise(
             both in vec(0..2_u8, 0..48),
             ends in [vec(0..2_u8, 0..4), vec(0..2_u8, 0..4)],
         ) {

@@ -148,12 +148,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 16, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_state_is_an_ordered_map_inline(ops in ops(), flush_bytes in prop_oneof![Just(1u64), Just(60_000), Just(1 << 25)]) {
+    fn state_matches_an_ordered_map_with_inline_io(ops in ops(), flush_bytes in prop_oneof![Just(1u64), Just(60_000), Just(1 << 25)]) {
         runtime().block_on(run_model(false, flush_bytes, ops));
     }
 
     #[test]
-    fn a_state_is_an_ordered_map_with_threads(ops in ops(), flush_bytes in prop_oneof![Just(1u64), Just(60_000), Just(1 << 25)]) {
+    fn state_matches_an_ordered_map_with_threaded_io(ops in ops(), flush_bytes in prop_oneof![Just(1u64), Just(60_000), Just(1 << 25)]) {
         runtime().block_on(run_model(true, flush_bytes, ops));
     }
 }

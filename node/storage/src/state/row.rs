@@ -70,7 +70,7 @@ mod tests {
 
     /// Pinned: it is on disks.
     #[test]
-    fn the_bytes_of_a_row() {
+    fn row_encoding_is_stable() {
         assert_eq!(inline_header(b"key", b"value"), INLINE_HEADER);
         let place = Place { index: 0x0102_0304, offset: 5, len: 0x0607 };
         let encoded = place.encode();

@@ -141,7 +141,7 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
 /// Rows that come and go between two flushes leave nothing behind that scans would have to step over; a row
 /// that is on the disk, or on its way there, leaves a tombstone until the next flush.
 #[test]
-fn a_removed_row_leaves_a_tombstone_only_where_it_hides_something() {
+fn delete_writes_a_tombstone_only_if_it_shadows_a_row() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -169,7 +169,7 @@ fn a_removed_row_leaves_a_tombstone_only_where_it_hides_something() {
 }
 
 #[test]
-fn a_state_over_its_bound_holds_back_until_it_is_flushed() {
+fn state_over_its_memory_limit_blocks_until_flushed() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -231,7 +231,7 @@ fn a_damaged_or_incomplete_snapshot_changes_nothing() {
 }
 
 #[test]
-fn a_damaged_row_is_an_error_and_never_an_answer_and_ends_the_node() {
+fn reading_a_corrupt_row_is_a_fatal_error() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -268,7 +268,7 @@ fn a_damaged_row_is_an_error_and_never_an_answer_and_ends_the_node() {
 }
 
 #[test]
-fn a_state_that_lacks_what_the_log_purged_is_corrupt() {
+fn state_behind_the_purged_log_is_corrupt() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -281,7 +281,7 @@ fn a_state_that_lacks_what_the_log_purged_is_corrupt() {
 }
 
 #[test]
-fn many_small_entries_are_flushed_unasked() {
+fn many_small_entries_trigger_a_flush() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -302,7 +302,7 @@ fn many_small_entries_are_flushed_unasked() {
 }
 
 #[test]
-fn a_full_map_grows_while_it_is_read() {
+fn full_memory_map_grows_during_reads() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -336,7 +336,7 @@ fn a_full_map_grows_while_it_is_read() {
 }
 
 #[test]
-fn the_bytes_of_the_applied_row() {
+fn last_applied_row_encoding_is_stable() {
     let applied = Applied { last: Some(id(3, 7)), membership: Bytes::from_static(b"abc") };
     let row = super::applied::encode(&applied);
     let fixed = [
@@ -357,7 +357,7 @@ fn the_bytes_of_the_applied_row() {
 }
 
 #[test]
-fn an_overlay_costs_what_it_holds() {
+fn overlay_tracks_its_memory_use() {
     let mut overlay = Overlay::default();
     overlay.set(b"a", Some(Value::Inline(Bytes::from(vec![0; 1000]))));
     overlay.set(b"b", None);
@@ -374,7 +374,7 @@ fn an_overlay_costs_what_it_holds() {
 }
 
 #[test]
-fn a_body_is_written_once_and_leaves_the_log_only_when_it_is_brought_in() {
+fn body_stays_in_the_log_until_copied_into_the_state() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -420,7 +420,7 @@ fn a_body_is_written_once_and_leaves_the_log_only_when_it_is_brought_in() {
 }
 
 #[test]
-fn bodies_that_find_no_room_stay_in_the_log_and_hold_up_no_flush() {
+fn bodies_that_do_not_fit_stay_in_the_log_without_blocking_flushes() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());

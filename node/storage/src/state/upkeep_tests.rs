@@ -24,7 +24,7 @@ fn apply(log: &ShardLog, state: &State, key: &[u8], payload: &[u8]) {
 }
 
 #[test]
-fn compaction_gives_free_pages_back_and_changes_nothing_else() {
+fn compaction_releases_free_pages_and_preserves_data() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -52,7 +52,7 @@ fn compaction_gives_free_pages_back_and_changes_nothing_else() {
 }
 
 #[test]
-fn compaction_leaves_the_reserve_alone() {
+fn compaction_does_not_use_reserved_space() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -83,7 +83,7 @@ fn damage(dir: &Path, bytes: &[u8]) {
 }
 
 #[test]
-fn a_scrub_finds_damage_that_nobody_has_read() {
+fn scrub_finds_corruption_in_unread_data() {
     for (part, named) in [("log", "30"), ("state-0", "the record ")] {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();

@@ -208,7 +208,7 @@ mod tests {
     /// A queue's rows, of which the first goes each time: each look begins where the one before found
     /// something.
     #[test]
-    fn what_was_stepped_over_is_not_stepped_over_again() {
+    fn deleted_ranges_are_not_scanned_twice() {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());

@@ -1,4 +1,4 @@
-//! The cluster as tests of other programs use it.
+//! Tests `TestCluster` as an application's tests would use it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_testing::TestCluster;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[tokio::test]
-async fn several_at_once_know_nothing_of_each_other() {
+async fn concurrent_test_clusters_are_isolated() {
     let (first, second) = tokio::join!(TestCluster::start(), TestCluster::start());
     first.client().queues().create("orders", QueueSettings::default()).await.unwrap();
     assert_eq!(first.client().queues().list().await.unwrap().len(), 1);
@@ -16,7 +16,7 @@ async fn several_at_once_know_nothing_of_each_other() {
 }
 
 #[tokio::test]
-async fn days_pass_as_fast_as_a_test_wants() {
+async fn test_can_advance_the_clock_by_days() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     client.queues().create("reminders", QueueSettings::default()).await.unwrap();
@@ -39,7 +39,7 @@ async fn days_pass_as_fast_as_a_test_wants() {
 
 /// A handler that hangs, a worker that was killed: what holds a message is over when its time is.
 #[tokio::test]
-async fn leases_end_when_their_time_has_passed() {
+async fn advancing_the_clock_expires_leases() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     client.queues().create("orders", QueueSettings::default()).await.unwrap();
@@ -62,13 +62,13 @@ async fn leases_end_when_their_time_has_passed() {
 
 /// Time that a test has paused is the test's own.
 #[tokio::test(start_paused = true)]
-async fn a_test_may_pause_its_own_time() {
+async fn cluster_works_with_paused_test_time() {
     let cluster = TestCluster::start().await;
     cluster.advance(DAY).await;
 }
 
 #[test]
-fn it_leaves_nothing_behind_and_does_not_keep_the_test() {
+fn test_cluster_cleans_up_without_blocking_the_test() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let cluster = runtime.block_on(TestCluster::start());
     let client = cluster.client();

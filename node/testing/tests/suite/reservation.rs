@@ -1,4 +1,4 @@
-//! What docs/testing.md shows: a handler tested by itself, and with a cluster.
+//! The examples from `docs/testing.md`: testing a handler alone and with a cluster.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn reserve(job: Job<Order>) -> Handled {
 }
 
 #[tokio::test]
-async fn an_order_without_items_is_set_aside() {
+async fn order_without_items_is_parked() {
     let client = Client::builder().build().unwrap(); // it connects when it is asked for something
     let mut delivery = Delivery::by_hand(Message::new(Order { id: 7, items: 0 }).key("customer-3"));
     delivery.attempt = 2;

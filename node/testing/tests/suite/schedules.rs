@@ -1,4 +1,4 @@
-//! Schedules over days, in no time.
+//! Tests schedules over several days by advancing the clock.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 #![allow(clippy::disallowed_methods)] // the clock of this process, which that of the cluster leaves behind
 
@@ -27,7 +27,7 @@ async fn published(client: &Client, queue: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn every_night_has_its_report_and_what_was_missed_is_made_up_for_once() {
+async fn nightly_schedule_fires_daily_and_catches_up_once_after_missed_runs() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     for queue in ["all", "fresh"] {
@@ -56,7 +56,7 @@ async fn every_night_has_its_report_and_what_was_missed_is_made_up_for_once() {
 }
 
 #[tokio::test]
-async fn a_queue_that_is_not_there_yet_gets_its_message_when_it_is() {
+async fn scheduled_message_is_published_once_its_queue_exists() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let later = client.queue::<String>("later");
@@ -69,7 +69,7 @@ async fn a_queue_that_is_not_there_yet_gets_its_message_when_it_is() {
 }
 
 #[tokio::test]
-async fn each_time_has_one_message_across_leaders_and_none_after_deletion() {
+async fn schedule_fires_once_per_due_time_across_leaders_and_stops_on_deletion() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
     client.queues().create("q", QueueSettings::default()).await.unwrap();

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_count_and_releases_do_not() {
+    fn failures_count_as_attempts_but_releases_do_not() {
         let mut story = Story::default();
         story.delivered(5, 1, 1, 1, 7);
         story.settled(5, 1, 1, How::Retry(None), Answer::Done);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_count_begins_again_only_when_a_parked_message_is_redriven() {
+    fn attempt_count_resets_only_on_redrive() {
         let cases = [(true, true, 1, 0), (true, true, 2, 1), (true, false, 1, 1), (false, true, 1, 1)];
         for (parked, redriven, attempt, found) in cases {
             let mut story = Story::default();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_count_is_seen() {
+    fn detects_a_wrong_attempt_count() {
         type Act = fn(&mut Story);
         let cases: [Act; 5] = [
             |story| story.delivered(5, 1, 1, 2, 7),

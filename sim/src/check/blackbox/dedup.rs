@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn two_positions_or_two_bodies_are_seen() {
+    fn detects_duplicate_messages_and_reused_positions() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.published(1, 8, 2);

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn returned_and_unseen_leases_are_fine() {
+    fn accepts_returned_and_unobserved_leases() {
         let mut story = Story::default();
         story.delivered(5, 3, 3, 1, 3); // 1 and 2 went to somebody who died
         story.delivered(5, 1, 4, 1, 1);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_overtakes_is_seen() {
+    fn detects_out_of_order_first_delivery() {
         let mut story = Story::default();
         story.delivered(5, 1, 1, 1, 1);
         story.delivered(5, 3, 2, 1, 3);

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_run_beside_each_other_and_in_themselves_in_order() {
+    fn accepts_interleaved_keys_that_are_each_in_order() {
         let mut story = story();
         story.delivered(6, 2, 2, 1, 2);
         story.acked(5, 1, 1);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_overtakes_its_key_is_seen() {
+    fn detects_reordering_within_a_key() {
         let mut story = story();
         story.delivered(6, 3, 2, 1, 4);
         assert!(story.found(check)[0].contains("before 1 of the same key"));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_comes_first() {
+    fn returned_message_must_be_redelivered_first() {
         for (answer, found) in [(Answer::Done, 1), (Answer::Unknown("…".into()), 0)] {
             let mut story = story();
             story.settled(5, 1, 1, How::Retry(None), answer);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_with_its_queue_holds_up_nothing() {
+    fn messages_of_a_deleted_queue_do_not_block_their_key() {
         let mut story = story();
         story.delete();
         story.published(1, 10, 5);

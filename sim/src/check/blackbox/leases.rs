@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn one_lease_in_two_hands_is_seen() {
+    fn detects_a_lease_held_by_two_consumers() {
         let mut story = Story::default();
         story.delivered(5, 1, 1, 1, 7);
         story.delivered(5, 1, 1, 1, 7); // again, after its session was resumed
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_two_messages_and_a_token_that_shrinks_are_seen() {
+    fn detects_reused_and_decreasing_lease_tokens() {
         let mut story = Story::default();
         story.delivered(5, 1, 4, 1, 7);
         story.delivered(5, 2, 4, 1, 8);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_that_overlap_are_seen() {
+    fn detects_overlapping_leases() {
         for (settled, found) in [(false, 0), (true, 1)] {
             let mut story = Story::default();
             story.delivered(5, 1, 1, 1, 7);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_begins_again_is_seen() {
+    fn detects_a_lease_token_reset() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         let under_way = story.send(1, 8);

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_message_is_seen_once_the_queue_is_drained() {
+    fn detects_a_lost_message_once_the_queue_is_drained() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.published(1, 8, 2);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_whose_answer_was_lost_may_have_done_it() {
+    fn ack_with_a_lost_response_is_not_message_loss() {
         for (answer, lost) in [(Answer::Unknown("…".into()), 0), (Answer::NotDone("…".into()), 1)] {
             let mut story = Story::default();
             story.published(1, 7, 1);

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_day_is_accepted() {
+    fn accepts_a_valid_history() {
         assert_eq!(plain().found(super::check), Vec::<String>::new());
     }
 
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_is_made_again_goes_on() {
+    fn accepts_a_recreated_queue_that_continues_its_numbering() {
         let mut story = made_again();
         story.published(1, 6, 6);
         story.delivered(6, 6, 7, 1, 6);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_begins_again_is_seen() {
+    fn detects_a_recreated_queue_that_restarts_its_numbering() {
         let mut story = made_again();
         story.published(1, 6, 1);
         let found = story.found(super::check);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unbroken_run_and_its_successor_are_fine() {
+    fn accepts_in_order_delivery_across_consumers() {
         let mut story = story(true);
         story.delivered(6, 2, 4, 1, 2);
         story.delivered(6, 4, 5, 1, 4);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_overtakes_is_seen() {
+    fn detects_out_of_order_delivery() {
         for total in [true, false] {
             let mut story = story(total);
             story.delivered(6, 4, 5, 1, 4); // 2 is still with the other
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parked_message_holds_up_nothing_until_it_is_redriven() {
+    fn parked_message_does_not_block_others_until_redriven() {
         let mut story = story(true);
         story.delivered(6, 4, 5, 1, 4);
         story.parked(2);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_parked_later_is_no_excuse() {
+    fn later_parking_does_not_excuse_reordering() {
         let mut story = story(true);
         story.delivered(6, 4, 5, 1, 4);
         story.delivered(7, 2, 6, 1, 2);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_session_of_the_same_consumer_begins_anew() {
+    fn order_tracking_resets_for_a_new_consumer_session() {
         let mut story = story(true);
         story.did(5, Call::Detach { queue: "q".into() }, Answer::Done);
         story.delivered(5, 4, 5, 1, 4);

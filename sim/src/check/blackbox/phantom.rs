@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sent_is_seen() {
+    fn detects_delivery_of_an_unpublished_message() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_body_is_seen() {
+    fn detects_a_corrupt_body() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);

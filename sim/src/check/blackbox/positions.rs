@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn sends_under_way_at_once_come_in_any_order_across_sessions() {
+    fn accepts_any_order_for_concurrent_sends_from_different_sessions() {
         let mut story = Story::default();
         let (a, b, c) = (story.send(1, 7), story.send(2, 8), story.send(3, 9));
         story.receipt(1, a, 3);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_seen() {
+    fn detects_a_position_gap() {
         let mut story = Story::default();
         story.published(1, 7, 1);
         story.published(1, 8, 3);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inversion_is_seen() {
+    fn detects_positions_out_of_publish_order() {
         let mut story = Story::default();
         story.published(1, 7, 2);
         story.published(2, 8, 1);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_has_its_place_from_the_last_time() {
+    fn resent_message_is_ordered_by_its_last_send() {
         let mut story = Story::default();
         for body in [7, 8] {
             let lost = story.send(1, body);

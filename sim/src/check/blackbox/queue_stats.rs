@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_is_accepted() {
+    fn accepts_stats_consistent_with_the_history() {
         let parked = QueueStat { ready: 1, parked: 1, ..stat(2, 2, 3) };
         let behind = QueueStat { unseen: 2, ..stat(0, 0, 3) };
         for good in [stat(2, 2, 3), stat(3, 2, 4), parked, behind] {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_seen() {
+    fn detects_impossible_stats() {
         let uneven = QueueStat { ready: 1, ..stat(2, 2, 3) };
         let delayed = QueueStat { ready: 1, delayed: 1, ..stat(2, 2, 3) };
         let bad = [

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn one_end_for_each_lease_is_fine() {
+    fn accepts_leases_that_each_end_once() {
         let mut story = story();
         story.settled(5, 1, 1, How::Ack, Answer::Refused("STALE_LEASE".into()));
         story.acked(6, 1, 2);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_ack_is_seen() {
+    fn detects_a_double_ack() {
         let mut story = story();
         story.acked(6, 1, 2);
         story.acked(7, 1, 3);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_after_the_end_is_seen() {
+    fn detects_redelivery_after_ack() {
         let mut story = story();
         story.acked(6, 1, 2);
         story.delivered(7, 1, 3, 1, 7);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_token_that_settles_is_seen() {
+    fn detects_an_accepted_stale_token() {
         let mut story = story();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         let found = story.found(check);

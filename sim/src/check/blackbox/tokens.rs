@@ -27,7 +27,7 @@ mod tests {
     use super::Tokens;
 
     #[test]
-    fn what_was_not_seen_is_counted() {
+    fn counts_unobserved_lease_tokens() {
         let tokens = Tokens(vec![2, 3, 7]);
         assert_eq!(
             (tokens.unseen(0, 2), tokens.unseen(0, 8), tokens.unseen(2, 3), tokens.unseen(3, 7)),

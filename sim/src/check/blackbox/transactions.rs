@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_it_and_nothing_of_it_are_fine() {
+    fn accepts_fully_applied_and_unapplied_transactions() {
         for answer in [answered(&[2, 3]), unknown()] {
             let mut story = story(answer);
             story.delivered(6, 2, 2, 1, 8);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_it_is_seen() {
+    fn detects_a_partially_applied_transaction() {
         type Act = fn(&mut Story);
         let cases: [(Answer, Act, &str); 6] = [
             (answered(&[2]), |_| {}, "its answer has the positions [2]"),

@@ -236,12 +236,12 @@ fn day() -> Day {
 }
 
 #[test]
-fn a_good_day_is_accepted() {
+fn accepts_a_valid_history() {
     assert_eq!(day().violations(), Vec::<String>::new());
 }
 
 #[test]
-fn an_answer_that_is_not_the_log_s_is_seen() {
+fn detects_a_response_that_contradicts_the_log() {
     type Change = fn(&mut Answer);
     let cases: [(u64, Change); 13] = [
         (0, |answer| *answer = Answer::Created(Box::default())),
@@ -283,7 +283,7 @@ fn an_answer_that_is_not_the_log_s_is_seen() {
 }
 
 #[test]
-fn unknown_outcomes_accuse_nobody() {
+fn unknown_outcomes_are_not_violations() {
     for op in [0, 1, 2, 5, 6, 11, 12] {
         let mut day = day();
         *day.answer_of(op) = Answer::Unknown("…".into());
@@ -292,7 +292,7 @@ fn unknown_outcomes_accuse_nobody() {
 }
 
 #[test]
-fn a_stale_read_is_seen() {
+fn detects_a_stale_read() {
     let mut day = day();
     if let Answer::Stat(stat) = day.answer_of(7) {
         stat.applied_index -= 1; // the state before the release, which was over
@@ -302,7 +302,7 @@ fn a_stale_read_is_seen() {
 }
 
 #[test]
-fn a_read_that_misses_what_nobody_was_told_of_is_seen() {
+fn detects_a_read_that_misses_a_committed_but_unconfirmed_write() {
     let mut day = day();
     *day.answer_of(6) = Answer::Unknown("…".into());
     if let Answer::Stat(stat) = day.answer_of(7) {
@@ -314,7 +314,7 @@ fn a_read_that_misses_what_nobody_was_told_of_is_seen() {
 }
 
 #[test]
-fn a_write_that_was_not_asked_for_is_seen() {
+fn detects_a_write_that_no_client_requested() {
     let mut day = day();
     day.story
         .events
@@ -323,7 +323,7 @@ fn a_write_that_was_not_asked_for_is_seen() {
 }
 
 #[test]
-fn an_entry_before_its_call_is_seen() {
+fn detects_an_entry_committed_before_its_request() {
     let mut day = day();
     for event in &mut day.story.events {
         if matches!(event.what, What::Invoke(OpId(3), _) | What::Return(OpId(3), _)) {
@@ -334,7 +334,7 @@ fn an_entry_before_its_call_is_seen() {
 }
 
 #[test]
-fn a_message_that_entered_twice_is_seen() {
+fn detects_a_message_stored_twice() {
     let mut day = day();
     day.create();
     day.publish_again();
@@ -353,7 +353,7 @@ impl Day {
 }
 
 #[test]
-fn a_delivery_that_the_log_does_not_give_is_seen() {
+fn detects_a_delivery_missing_from_the_log() {
     type Change = fn(&mut Day);
     let cases: [(Change, &str); 4] = [
         (|day| day.deliver(2, 9, 2), "the log has []"),
@@ -370,7 +370,7 @@ fn a_delivery_that_the_log_does_not_give_is_seen() {
 }
 
 #[test]
-fn real_time_order_is_kept() {
+fn enforces_real_time_order() {
     // The entry of an operation that began after another was over stands before it: the clocks agree, the
     // order does not.
     let mut day = Day::default();

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_ring_each_sees_a_majority_and_no_two_the_same() {
+    fn ring_partition_gives_each_node_a_different_majority() {
         for nodes in [5, 7] {
             let cuts = ring(nodes);
             let seen: Vec<_> = (0..nodes).map(|a| sees(nodes, &cuts, a)).collect();

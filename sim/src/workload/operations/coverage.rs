@@ -154,7 +154,7 @@ fn offered() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_verb_has_a_workload() {
+fn every_operation_has_a_workload() {
     let known: BTreeSet<String> = USED.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert_eq!(offered(), known, "left: what the product offers; right: what has a workload");
     let used: BTreeSet<String> =
@@ -166,7 +166,7 @@ fn every_verb_has_a_workload() {
 }
 
 #[test]
-fn a_new_verb_would_be_seen() {
+fn detects_a_new_rpc_or_operation() {
     assert_eq!(rpcs("service S {\n  // rpc.\n  rpc Move(A) returns (B);\n}"), ["rpc Move"]);
     let source =
         "pub enum Op {\n    /// Parks.\n    #[prost(message)]\n    Park(Park),\n    Tick(Tick),\n}\n";

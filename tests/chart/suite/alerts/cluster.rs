@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use super::machine::Machine;
+use super::host_faults::Machine;
 
 /// Nodes start and elect a leader within this time, also on a busy host.
 const START_MAX: Duration = Duration::from_secs(30);

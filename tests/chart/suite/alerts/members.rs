@@ -1,4 +1,4 @@
-//! Three nodes, whose members fail in many ways.
+//! Triggers the alerts for member failures in a three-node cluster.
 
 use std::future::ready;
 use std::path::Path;

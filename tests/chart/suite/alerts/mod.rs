@@ -1,16 +1,15 @@
-//! Each alert of the chart as it will be met: a real Prometheus scrapes real nodes, something happens to
-//! them, the alert fires, the cause is mended, and the alert ends.
+//! Tests that every alert fires and resolves, with a real Prometheus scraping real nodes.
 //!
-//! There are three clusters, since much can happen at once: `members`, `room` and `queues`. Only the times of
-//! the rules are shorter, by one factor (`rules`). An alert of the file that no cluster brings about fails
-//! the test. What must not fire is in `promql.rs`, on series that are made up.
+//! Three clusters run concurrently: `members`, `disk_space` and `queues`. `rules` shortens all durations by
+//! one factor. An alert that is never triggered fails the test. `promql.rs` uses synthetic series to check
+//! when alerts must not fire.
 
 mod cluster;
-mod machine;
+mod disk_space;
+mod host_faults;
 mod members;
 mod prometheus;
 mod queues;
-mod room;
 mod rules;
 
 use std::path::{Path, PathBuf};
@@ -51,26 +50,26 @@ fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full tier: needs Prometheus"]
-async fn every_alert_fires_in_a_running_cluster_and_ends() {
+async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     let program = program();
     Command::new("prometheus").arg("--version").output().expect("this test needs prometheus");
     let files = Files(tempfile::tempdir().expect("a directory"));
     let dir = files.0.path();
     fs::create_dir(dir.join("logs")).expect("a directory");
-    machine::build(dir);
+    host_faults::build(dir);
     let other = of_another_version(&program, dir);
     let members = members::prepare(dir, &program);
-    let room = room::prepare(dir, &program);
+    let room = disk_space::prepare(dir, &program);
     let queues = queues::prepare(dir, &program).await;
     let jobs = [
         (members::JOB, &members, json!({})),
-        (room::JOB, &room, json!({})),
+        (disk_space::JOB, &room, json!({})),
         (queues::JOB, &queues, queues::settings(dir)),
     ];
     let prometheus = Prometheus::start(dir, &jobs);
     tokio::join!(
         Box::pin(members::run(&prometheus, &members, &other)),
-        Box::pin(room::run(&prometheus, &room, dir)),
+        Box::pin(disk_space::run(&prometheus, &room, dir)),
         Box::pin(queues::run(&prometheus, &queues, dir)),
     );
     for cluster in [&members, &room] {

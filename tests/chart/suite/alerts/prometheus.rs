@@ -1,4 +1,4 @@
-//! A Prometheus that scrapes the clusters every second, and what it says of alerts.
+//! Runs a Prometheus that scrapes the clusters every second, and queries its alerts.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! A node with a certificate and a token, whose queues have no good consumers.
+//! Triggers queue alerts on a secured node whose consumers are missing or failing.
 
 use std::fs::{self, File, Permissions};
 use std::future::ready;

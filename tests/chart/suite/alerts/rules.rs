@@ -1,4 +1,4 @@
-//! The rules of the chart, with shorter times.
+//! Shortens the durations in the chart's alert rules.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -64,7 +64,7 @@ fn query(mut rest: &str) -> String {
 }
 
 #[test]
-fn only_times_change() {
+fn speeding_up_rules_changes_only_durations() {
     assert_eq!(
         query("rate(a[5m]) > 60 and b offset 1h == 5 or c[30s]"),
         "rate(a[2500ms]) > 60 and b offset 30000ms == 5 or c[250ms]"

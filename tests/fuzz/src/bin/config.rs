@@ -1,4 +1,4 @@
-//! The file with the settings of a node.
+//! Fuzzes the parser of a node's configuration file.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! An entry of the log, on a state that has something of everything: whatever it is, the state stays sound.
+//! Applies fuzzed log entries to a populated state and checks its invariants.
 
 #![no_main]
 

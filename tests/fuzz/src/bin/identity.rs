@@ -1,4 +1,4 @@
-//! The identity of a node as it stands on a disk.
+//! Fuzzes the decoder of the node identity file.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Tokens that another service is said to have signed: none was.
+//! Fuzzes JWT validation, which must reject every input.
 
 #![no_main]
 

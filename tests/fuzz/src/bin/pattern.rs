@@ -1,4 +1,4 @@
-//! Patterns of subjects: one that covers another matches whatever that does.
+//! Fuzzes subject patterns: if one pattern covers another, it must match all the same subjects.
 
 #![no_main]
 

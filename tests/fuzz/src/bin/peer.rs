@@ -1,4 +1,4 @@
-//! What nodes send each other.
+//! Fuzzes the decoding of messages between nodes.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! A record of the log as it stands on a disk.
+//! Fuzzes the decoder of on-disk log records.
 
 #![no_main]
 

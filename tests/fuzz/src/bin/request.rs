@@ -1,4 +1,4 @@
-//! Requests of clients: what can be read is written as it was meant.
+//! Fuzzes client requests: any that decodes must survive an encoding round trip.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Rows as a snapshot brings them: questions to them and the next tick may fail, and end.
+//! Fuzzes the rows of a snapshot. Queries and the next tick may fail, but must terminate without a panic.
 
 #![no_main]
 

@@ -74,7 +74,7 @@ fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn no_module_of_the_client_knows_what_is_above_it() {
+fn client_modules_do_not_import_higher_layers() {
     let sources = sources();
     let broken: Vec<String> =
         of_the_client(&sources).flat_map(|(module, source)| upward(module, source, &LAYERS)).collect();
@@ -117,7 +117,7 @@ fn leaks(path: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn nothing_that_the_client_shows_is_of_the_wire() {
+fn client_api_exposes_no_wire_types() {
     let sources = sources();
     // `compat` keeps the names that were released before this rule.
     let broken: Vec<String> = of_the_client(&sources)
@@ -132,7 +132,7 @@ fn nothing_that_the_client_shows_is_of_the_wire() {
 }
 
 #[test]
-fn these_rules_can_fail() {
+fn client_layer_rules_detect_violations() {
     let sources = sources();
     let (module, source) =
         of_the_client(&sources).find(|(module, _)| *module == "client").expect("the facade");

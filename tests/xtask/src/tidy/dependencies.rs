@@ -22,7 +22,7 @@ pub fn members() -> Vec<String> {
 }
 
 #[test]
-fn layers_know_only_what_is_below_them() {
+fn crates_depend_only_on_lower_layers() {
     let banned = |member: &str, names: &[&str]| {
         let found = dependencies(member);
         let of = |name: &&&str| found.contains(**name);
@@ -59,7 +59,7 @@ fn layers_know_only_what_is_below_them() {
 }
 
 #[test]
-fn dependencies_point_down_the_folders() {
+fn dependencies_follow_the_directory_hierarchy() {
     let layer =
         |path: &str| ["proto", "client", "node", "tests"].iter().position(|top| path.starts_with(top));
     let manifest = table_of("Cargo.toml");
@@ -103,7 +103,7 @@ fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
 
 /// The simulator is a workspace of its own, so its versions stand in its own file.
 #[test]
-fn the_simulator_builds_with_the_versions_of_the_product() {
+fn simulator_uses_the_same_dependency_versions_as_the_product() {
     let (product, sim) = (table_of("Cargo.toml"), table_of("sim/Cargo.toml"));
     let named = asked_for(product["workspace"]["dependencies"].as_table().expect("a table"));
     let broken: Vec<String> = asked_for(sim["dependencies"].as_table().expect("a table"))
@@ -184,7 +184,7 @@ fn product_profile(manifest: &toml::Table) -> BTreeMap<&String, String> {
 }
 
 #[test]
-fn only_the_simulator_stands_in_for_the_system() {
+fn only_the_simulator_intercepts_system_calls() {
     let links = |member: &String| {
         let text = fs::read_to_string(root().join(member).join("Cargo.toml")).expect("a Cargo.toml");
         let manifest: toml::Table = text.parse().expect("a manifest");

@@ -31,7 +31,7 @@ fn upward(layer: &str, below: &[&str], sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn every_layer_of_the_node_knows_only_what_is_below_it() {
+fn node_modules_import_only_lower_layers() {
     let sources = sources();
     for (layer, below) in LAYERS {
         let own = sources.iter().filter(|s| s.path.starts_with(&format!("node/src/{layer}/"))).count();
@@ -61,7 +61,7 @@ fn uses_in(dir: &str, words: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn these_rules_can_fail() {
+fn node_layer_rules_detect_violations() {
     assert!(!uses_in("node/src/edge/", &["tonic"]).is_empty(), "an edge knows its protocol");
     assert!(!upward("service", &["service"], &sources()).is_empty(), "a layer that knows less is seen");
 }

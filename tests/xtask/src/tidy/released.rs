@@ -9,13 +9,13 @@ use super::client_api;
 use crate::run::root;
 
 #[test]
-fn the_released_client_api_is_there() {
+fn released_client_api_still_exists() {
     check::assert_kept("client-api", client_api::lines(&root().join("client/src")));
 }
 
 /// A black-box test holds the page against what a node serves.
 #[test]
-fn the_released_metrics_are_there() {
+fn released_metrics_still_exist() {
     let page = fs::read_to_string(root().join("docs/metrics.md")).expect("the page");
     let rows = page.lines().filter(|line| line.starts_with("| `quorate_")).map(|row| row.replace('`', ""));
     let lines = rows.flat_map(|row| {

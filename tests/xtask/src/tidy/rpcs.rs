@@ -17,7 +17,7 @@ fn offered() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn every_call_has_a_method_of_the_client() {
+fn every_rpc_has_a_client_method() {
     let client: String = sources()
         .iter()
         .filter(|source| source.path.starts_with("client/src/"))
@@ -32,7 +32,7 @@ fn every_call_has_a_method_of_the_client() {
 }
 
 #[test]
-fn every_call_is_documented() {
+fn every_rpc_is_documented() {
     let page = fs::read_to_string(root().join("docs/protocol.md")).expect("the page");
     let missing: Vec<String> = offered().into_keys().filter(|call| !page.contains(call)).collect();
     assert_none(&missing, "describe these RPCs in docs/protocol.md");

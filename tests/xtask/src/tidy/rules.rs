@@ -12,7 +12,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 const COMMENT_COLUMNS_MAX: usize = 110;
 
 #[test]
-fn the_machine_reaches_nothing_that_is_not_deterministic() {
+fn state_machine_uses_only_deterministic_apis() {
     let allowed =
         ["bytes", "prost", "quorate-simpoint", "quorate-terms", "thiserror", "twox-hash"].map(str::to_owned);
     let more: Vec<String> = dependencies("node/machine").difference(&allowed.into()).cloned().collect();
@@ -48,7 +48,7 @@ fn the_machine_reaches_nothing_that_is_not_deterministic() {
 }
 
 #[test]
-fn nondeterminism_enters_at_one_place_each() {
+fn nondeterministic_apis_are_confined_to_allowed_files() {
     assert_none(
         &uses(&["SystemTime::now", "Utc::now"], &["node/src/clock.rs", "node/cli/src/clock.rs"]),
         "take the injected Clock; only node/src/clock.rs reads the system's, and the command line, which no simulation runs",
@@ -111,7 +111,7 @@ fn site_prefix(path: &str) -> String {
 }
 
 #[test]
-fn sites_are_named_after_their_place_and_once() {
+fn buggify_hooks_have_unique_names_that_match_their_file() {
     let mut seen = BTreeSet::new();
     let mut broken = Vec::new();
     for (path, site) in sites() {
@@ -128,7 +128,7 @@ fn sites_are_named_after_their_place_and_once() {
 }
 
 #[test]
-fn every_bug_is_planted_and_only_the_simulator_can_ask_for_one() {
+fn every_injected_bug_is_used_and_only_the_simulator_can_enable_it() {
     let text = fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
     let listed =
         text.lines().filter_map(|line| line.trim().split_once(" = \"").map(|(name, _)| name.to_owned()));
@@ -175,7 +175,7 @@ fn every_select_is_biased() {
 }
 
 #[test]
-fn only_the_translators_see_both_sides_of_the_wire() {
+fn wire_types_are_confined_to_conversion_modules() {
     assert_none(
         &uses(
             &["quorate_proto"],
@@ -291,7 +291,7 @@ fn function_name(line: &str) -> Option<&str> {
 }
 
 #[test]
-fn nothing_is_left_undone() {
+fn no_unfinished_work_markers_remain() {
     let words = ["todo!", "unimplemented!", "dbg!"].map(|word| format!("{word}("));
     let marks = ["FIX", "TO", "XX"].iter().zip(["ME", "DO", "X"]).map(|(a, b)| format!("{a}{b}"));
     let words: Vec<String> = words.into_iter().chain(marks).collect();
@@ -321,7 +321,7 @@ fn the_architecture_page_names_files_that_exist() {
 }
 
 #[test]
-fn the_rules_can_fail() {
+fn tidy_rules_detect_violations() {
     let long = format!("fn long() {{\n{}}}\n", "    x();\n".repeat(FUNCTION_LINES_MAX));
     assert_eq!(functions(&long), [("long".to_owned(), 1, FUNCTION_LINES_MAX + 2)]);
     let short =

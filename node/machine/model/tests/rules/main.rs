@@ -1,5 +1,4 @@
-//! The rules of `docs/semantics.md` that are easy to get wrong, one by one, in worlds small enough to be
-//! read.
+//! Tests the reference model with small examples of the subtle rules in `docs/semantics.md`.
 
 mod order;
 mod parked;

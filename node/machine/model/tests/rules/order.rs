@@ -1,4 +1,4 @@
-//! Who gets what, and what is held up by what.
+//! Tests message ordering and the assignment of messages to consumers.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn key(per_key_inflight: u32) -> Settings {
 }
 
 #[test]
-fn a_key_is_with_one_consumer_message_by_message() {
+fn key_is_leased_to_one_consumer_one_message_at_a_time() {
     let mut world = World::new(key(1));
     world.publish(&keyed("aabb-a"));
     let (one, two) = (world.attach("", 1, 9), world.attach("", 2, 9));
@@ -22,7 +22,7 @@ fn a_key_is_with_one_consumer_message_by_message() {
 }
 
 #[test]
-fn the_holder_of_a_key_goes_on_with_it_up_to_its_share() {
+fn consumer_holding_a_key_receives_more_up_to_the_per_key_limit() {
     let mut world = World::new(key(3));
     world.publish(&keyed("aaaab"));
     let one = world.attach("", 1, 9);
@@ -37,7 +37,7 @@ fn the_holder_of_a_key_goes_on_with_it_up_to_its_share() {
 }
 
 #[test]
-fn holders_go_on_one_after_the_other_before_anything_is_dealt() {
+fn held_keys_are_served_before_new_keys_are_assigned() {
     let mut world = World::new(key(3));
     let pause = |paused| {
         let (namespace, queue, name) = (String::new(), "q".into(), String::new());
@@ -57,7 +57,7 @@ fn holders_go_on_one_after_the_other_before_anything_is_dealt() {
 }
 
 #[test]
-fn a_retry_of_a_key_revokes_what_is_behind_it_and_holds_up_nothing_else() {
+fn retry_revokes_later_leases_of_its_key_only() {
     let mut world = World::new(key(3));
     world.publish(&keyed("abaab-"));
     let one = world.attach("", 1, 9);
@@ -72,7 +72,7 @@ fn a_retry_of_a_key_revokes_what_is_behind_it_and_holds_up_nothing_else() {
 }
 
 #[test]
-fn what_leaves_a_domain_leaves_the_leases_behind_it() {
+fn parking_or_discarding_a_message_keeps_later_leases() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn what_leaves_a_domain_leaves_the_leases_behind_it() {
 }
 
 #[test]
-fn a_delayed_message_joins_at_its_place_and_takes_nothing_away() {
+fn delayed_message_takes_its_position_without_revoking_leases() {
     let mut world = World::new(settings(Order::Total));
     let late = Message { delay_ms: 50, ..Message::default() };
     world.publish(&[late, Message::default(), Message::default()]);
@@ -101,7 +101,7 @@ fn a_delayed_message_joins_at_its_place_and_takes_nothing_away() {
 }
 
 #[test]
-fn a_holder_without_credit_keeps_its_key_from_others() {
+fn consumer_without_credit_still_holds_its_key_exclusively() {
     let mut world = World::new(key(3));
     let one = world.attach("", 1, 1);
     world.attach("", 2, 5);
@@ -112,7 +112,7 @@ fn a_holder_without_credit_keeps_its_key_from_others() {
 }
 
 #[test]
-fn higher_priorities_overtake_and_lower_positions_go_first() {
+fn delivery_is_ordered_by_priority_then_position() {
     let queue = QueueSettings { priorities: true, ..QueueSettings::default() };
     let mut world = World::with(settings(Order::None), queue);
     let messages = [0, 3, 9, 3].map(|priority| Message { priority, ..Message::default() });

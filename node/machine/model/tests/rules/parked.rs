@@ -1,4 +1,4 @@
-//! Exhausted messages, and what becomes of them.
+//! Tests parking (dead-lettering) of messages that run out of attempts.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn parking_keys(max_attempts: u32) -> Settings {
 }
 
 #[test]
-fn the_last_attempt_parks_with_its_reasons() {
+fn last_failed_attempt_parks_the_message_with_its_failure_reasons() {
     let mut world = World::new(exhausting(Order::None, 2, OnExhausted::Park));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -25,7 +25,7 @@ fn the_last_attempt_parks_with_its_reasons() {
 }
 
 #[test]
-fn only_the_last_eight_reasons_are_kept() {
+fn only_the_last_eight_failure_reasons_are_kept() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -38,7 +38,7 @@ fn only_the_last_eight_reasons_are_kept() {
 }
 
 #[test]
-fn a_parked_key_keeps_what_is_before_the_message_and_parks_the_rest() {
+fn parking_a_key_parks_later_messages_but_not_earlier_ones() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaab"));
     let one = world.attach("", 1, 9);
@@ -57,7 +57,7 @@ fn a_parked_key_keeps_what_is_before_the_message_and_parks_the_rest() {
 }
 
 #[test]
-fn redriving_one_message_of_a_parked_key_ends_its_parking() {
+fn redriving_one_message_unparks_its_key() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaa"));
     let one = world.attach("", 1, 9);
@@ -70,7 +70,7 @@ fn redriving_one_message_of_a_parked_key_ends_its_parking() {
 }
 
 #[test]
-fn discarding_one_message_leaves_its_key_parked_and_discarding_the_key_ends_that() {
+fn key_is_unparked_by_discarding_the_key_but_not_one_message() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aab"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn discarding_one_message_leaves_its_key_parked_and_discarding_the_key_ends_that
 }
 
 #[test]
-fn a_key_stays_parked_without_anything_in_it_until_it_is_discarded_as_a_whole() {
+fn empty_parked_key_stays_parked_until_discarded() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("a"));
     let one = world.attach("", 1, 9);
@@ -100,7 +100,7 @@ fn a_key_stays_parked_without_anything_in_it_until_it_is_discarded_as_a_whole() 
 }
 
 #[test]
-fn a_message_that_is_taken_holds_up_nothing_any_more() {
+fn removing_a_parked_message_unblocks_later_ones() {
     for (order, on_exhausted, before, after) in [
         (Order::Key, OnExhausted::ParkKey, "ppp1", ".111"),
         (Order::Total, OnExhausted::Block, "prrr", ".111"),
@@ -127,7 +127,7 @@ fn take(position: u64) -> Op {
 }
 
 #[test]
-fn what_was_parked_with_its_key_keeps_its_attempt() {
+fn message_parked_with_its_key_keeps_its_attempt_count() {
     let mut world = World::new(parking_keys(3));
     world.publish(&keyed("aa"));
     let one = world.attach("", 1, 9);
@@ -149,7 +149,7 @@ fn a_message_without_a_key_is_parked_alone() {
 }
 
 #[test]
-fn retrying_and_delayed_messages_of_a_parked_key_park_when_their_time_comes() {
+fn retrying_and_delayed_messages_of_a_parked_key_are_parked_when_due() {
     let mut world = World::new(parking_keys(2));
     let late = Message { key: "a".into(), delay_ms: 500, ..Message::default() };
     world.publish(&keyed("aa"));
@@ -180,7 +180,7 @@ fn a_blocked_message_keeps_its_place_until_it_is_redriven_or_discarded() {
 }
 
 #[test]
-fn a_message_parked_on_demand_is_out_of_the_way_even_where_exhausted_ones_block() {
+fn explicitly_parked_message_does_not_block_under_the_block_policy() {
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -193,7 +193,7 @@ fn a_message_parked_on_demand_is_out_of_the_way_even_where_exhausted_ones_block(
 }
 
 #[test]
-fn a_selector_with_positions_or_a_filter_means_messages_parked_one_by_one() {
+fn position_and_filter_selectors_match_only_individually_parked_messages() {
     let mut world = World::new(parking_keys(1));
     let message = |key: &'static str, subject: &str| Message {
         key: key.into(),

@@ -1,4 +1,4 @@
-//! What a queue retains.
+//! Tests queue retention rules.
 
 use quorate_machine::command::{Retain, UpdateQueue};
 use quorate_machine::reply::Refusal;
@@ -23,7 +23,7 @@ fn stored(world: &World) -> Vec<u64> {
 const NONE: Retain = Retain { until_done: false, for_ms: 0, bytes: 0, count: 0, latest_per_key: false };
 
 #[test]
-fn without_a_rule_a_batch_leaves_when_all_of_it_is_done() {
+fn by_default_a_batch_is_deleted_once_fully_consumed() {
     let mut world = world(NONE);
     assert_eq!(world.queue().settings.retain, Retain { until_done: true, ..NONE });
     world.publish(&keyed("--"));
@@ -35,7 +35,7 @@ fn without_a_rule_a_batch_leaves_when_all_of_it_is_done() {
 }
 
 #[test]
-fn a_work_queue_with_a_time_keeps_what_is_done_and_never_loses_what_is_not() {
+fn work_queue_retention_keeps_acked_messages_and_never_drops_pending_ones() {
     let mut world = world(Retain { until_done: true, for_ms: 500, ..NONE });
     world.publish(&keyed("-"));
     world.publish(&keyed("-"));
@@ -51,7 +51,7 @@ fn a_work_queue_with_a_time_keeps_what_is_done_and_never_loses_what_is_not() {
 }
 
 #[test]
-fn a_log_lets_go_whoever_holds_it_and_only_whole_batches() {
+fn log_retention_drops_whole_batches_even_if_leased() {
     let mut world = world(Retain { count: 2, ..NONE });
     world.publish(&keyed("---"));
     world.attach("", 1, 2);
@@ -65,7 +65,7 @@ fn a_log_lets_go_whoever_holds_it_and_only_whole_batches() {
 }
 
 #[test]
-fn bounds_together_keep_what_all_of_them_keep() {
+fn strictest_retention_limit_applies() {
     let mut world = world(Retain { count: 3, for_ms: 100, ..NONE });
     world.publish(&keyed("-"));
     world.tick_after(60);
@@ -78,7 +78,7 @@ fn bounds_together_keep_what_all_of_them_keep() {
 }
 
 #[test]
-fn the_latest_of_each_key_stays_and_what_it_superseded_is_dropped_at_once() {
+fn latest_per_key_drops_superseded_messages_immediately() {
     let mut world = world(Retain { latest_per_key: true, ..NONE });
     world.publish(&keyed("aba"));
     assert_eq!((stored(&world), world.states("default")), (vec![1, 2, 3], ".rr".into()));
@@ -97,7 +97,7 @@ fn the_latest_of_each_key_stays_and_what_it_superseded_is_dropped_at_once() {
 }
 
 #[test]
-fn with_until_done_what_is_superseded_is_still_handed_out_but_not_to_those_who_come_later() {
+fn until_done_delivers_superseded_messages_to_existing_subscriptions_only() {
     let mut world = world(Retain { latest_per_key: true, until_done: true, ..NONE });
     world.publish(&keyed("aab"));
     assert_eq!(world.states("default"), "rrr");
@@ -108,7 +108,7 @@ fn with_until_done_what_is_superseded_is_still_handed_out_but_not_to_those_who_c
 }
 
 #[test]
-fn an_update_applies_at_once() {
+fn retention_update_applies_immediately() {
     let mut world = world(Retain { until_done: true, for_ms: 1_000, ..NONE });
     world.publish(&keyed("-"));
     world.publish(&keyed("-"));

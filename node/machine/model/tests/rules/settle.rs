@@ -1,4 +1,4 @@
-//! Settles: how ranges are joined, in what order they count, and the backoff.
+//! Tests acknowledgements and retries: range merging, order of application and backoff.
 
 use quorate_machine::reply::{Left, LeftHow, Refusal};
 use twox_hash::XxHash3_64;
@@ -6,7 +6,7 @@ use twox_hash::XxHash3_64;
 use super::*;
 
 #[test]
-fn a_joined_range_is_judged_before_it_is_carried_out() {
+fn adjacent_ranges_are_validated_together_before_being_applied() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("----"));
     let one = world.attach("", 1, 9);
@@ -18,7 +18,7 @@ fn a_joined_range_is_judged_before_it_is_carried_out() {
 }
 
 #[test]
-fn acknowledgements_count_before_what_goes_back() {
+fn acks_are_applied_before_retries_and_parks() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -29,7 +29,7 @@ fn acknowledgements_count_before_what_goes_back() {
 }
 
 #[test]
-fn every_failure_of_a_range_is_judged_by_its_own_attempt() {
+fn each_message_in_a_failed_range_uses_its_own_attempt_count() {
     let mut world = World::new(exhausting(Order::Total, 2, OnExhausted::Park));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -45,7 +45,7 @@ fn every_failure_of_a_range_is_judged_by_its_own_attempt() {
 }
 
 #[test]
-fn backoffs_double_up_to_the_last_and_jitter_shortens_them() {
+fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
     let at = |world: &World| match world.sub("default").row(1).at {
         At::Retrying { at_ms } => at_ms - world.now_ms,
         at => panic!("{at:?}"),
@@ -83,7 +83,7 @@ fn backoffs_double_up_to_the_last_and_jitter_shortens_them() {
 }
 
 #[test]
-fn a_reason_that_is_not_there_makes_a_range_invalid_and_one_that_is_too_long_the_whole() {
+fn missing_reason_rejects_its_range_and_oversized_reason_the_whole_request() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let consumer = world.attach("", 1, 9);

@@ -1,4 +1,4 @@
-//! Subscriptions: their settings, where they begin, and what is stored for them.
+//! Tests subscription settings, start positions and message storage.
 
 use quorate_machine::command::{DeleteSub, Filter, Purge, Seek, UpdateQueue, UpdateSub};
 use quorate_machine::reply::Refusal;
@@ -43,7 +43,7 @@ fn batches_are_stored_until_every_subscription_is_done_with_all_of_them() {
 }
 
 #[test]
-fn a_seek_begins_anew_with_the_tokens_going_on() {
+fn seek_resets_delivery_state_but_not_lease_tokens() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -60,7 +60,7 @@ fn a_seek_begins_anew_with_the_tokens_going_on() {
 }
 
 #[test]
-fn a_filter_takes_what_matches_when_it_is_looked_at() {
+fn filter_change_affects_only_later_messages() {
     let mut world = World::new(settings(Order::None));
     let subject = |subject: &str| Message { subject: subject.into(), ..Message::default() };
     world.publish(&[subject("a.b"), subject("b")]);
@@ -86,7 +86,7 @@ fn a_filter_takes_what_matches_when_it_is_looked_at() {
 }
 
 #[test]
-fn a_batch_that_nobody_takes_is_never_stored() {
+fn batch_matching_no_subscription_is_not_stored() {
     let mut world = World::new(settings(Order::None));
     world.done(Op::UpdateSub(UpdateSub {
         namespace: String::new(),
@@ -104,7 +104,7 @@ fn a_batch_that_nobody_takes_is_never_stored() {
 }
 
 #[test]
-fn priorities_and_orders_refuse_each_other() {
+fn priorities_and_ordering_are_mutually_exclusive() {
     let mut world = World::new(settings(Order::None));
     let update = |priorities| {
         let queue = QueueSettings { priorities, ..QueueSettings::default() };
@@ -172,7 +172,7 @@ fn defaults_are_filled_in() {
 }
 
 #[test]
-fn a_purge_leaves_what_is_leased() {
+fn purge_keeps_leased_messages() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
     world.publish(&keyed("abaa"));
     let one = world.attach("", 1, 9);

@@ -1,4 +1,4 @@
-//! Expiry, delays and leases that end.
+//! Tests message TTLs, delays and lease expiry.
 
 use quorate_machine::command::{PutNamespace, Quotas, Reschedule};
 use quorate_machine::reply::Refusal;
@@ -22,7 +22,7 @@ fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
 }
 
 #[test]
-fn what_waits_expires_with_a_tick_and_what_is_leased_when_it_goes_back() {
+fn ready_messages_expire_on_tick_and_leased_ones_on_return() {
     let mut world =
         World::with(settings(Order::None), QueueSettings { ttl_ms: 150, ..QueueSettings::default() });
     let late = Message { delay_ms: 120, ..Message::default() };
@@ -41,7 +41,7 @@ fn what_waits_expires_with_a_tick_and_what_is_leased_when_it_goes_back() {
 }
 
 #[test]
-fn an_expired_message_that_goes_back_leaves_the_leases_behind_it() {
+fn returning_an_expired_message_keeps_later_leases() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&[expiring(50), expiring(50), expiring(0)]);
     let one = world.attach("", 1, 9);
@@ -55,7 +55,7 @@ fn an_expired_message_that_goes_back_leaves_the_leases_behind_it() {
 }
 
 #[test]
-fn what_was_parked_never_expires() {
+fn parked_messages_never_expire() {
     let mut world = World::new(exhausting(Order::None, 1, OnExhausted::Park));
     world.publish(&[expiring(50)]);
     let one = world.attach("", 1, 9);
@@ -68,7 +68,7 @@ fn what_was_parked_never_expires() {
 }
 
 #[test]
-fn what_is_parked_with_its_key_when_its_time_comes_is_kept() {
+fn message_parked_with_its_key_outlives_its_ttl() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
         let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
         let message = Message { key: "a".into(), ..expiring(50) };
@@ -94,7 +94,7 @@ fn a_message_that_would_block_expires_instead() {
 }
 
 #[test]
-fn the_queue_s_time_to_live_counts_from_when_a_message_is_due() {
+fn queue_ttl_starts_when_a_message_becomes_due() {
     let mut world =
         World::with(settings(Order::None), QueueSettings { ttl_ms: 100, ..QueueSettings::default() });
     let late = Message { deliver_at_ms: 10_500, ..Message::default() };
@@ -106,7 +106,7 @@ fn the_queue_s_time_to_live_counts_from_when_a_message_is_due() {
 }
 
 #[test]
-fn a_delayed_message_is_moved_cancelled_or_left_alone() {
+fn delayed_message_can_be_rescheduled_or_cancelled() {
     let mut world = World::new(settings(Order::None));
     let late = Message { delay_ms: 500, ..expiring(100) };
     world.publish(&[late.clone(), late, Message::default()]);
@@ -128,7 +128,7 @@ fn a_delayed_message_is_moved_cancelled_or_left_alone() {
 }
 
 #[test]
-fn leases_of_a_key_that_are_over_count_and_the_ones_behind_are_revoked() {
+fn lease_expiry_counts_an_attempt_and_revokes_later_leases_of_the_key() {
     let settings = Settings { per_key_inflight: 9, ..settings(Order::Key) };
     let mut world = World::new(settings);
     let one = world.attach("", 1, 9);
@@ -145,7 +145,7 @@ fn leases_of_a_key_that_are_over_count_and_the_ones_behind_are_revoked() {
 }
 
 #[test]
-fn exhausted_by_an_expired_lease_with_block_everything_behind_waits() {
+fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
     world.attach("", 1, 2);
     world.publish(&keyed("---"));
@@ -155,7 +155,7 @@ fn exhausted_by_an_expired_lease_with_block_everything_behind_waits() {
 
 /// What is due at one time is carried out by namespace first, whichever queue is the older one.
 #[test]
-fn namespaces_come_before_queues_in_a_tick() {
+fn tick_orders_work_by_namespace_then_queue() {
     let mut world = World { naive: Naive::default(), now_ms: 10_000 };
     world.done(Op::PutNamespace(PutNamespace {
         name: "shop".into(),

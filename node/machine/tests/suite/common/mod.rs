@@ -1,4 +1,4 @@
-//! A machine with a clock, for tests that read like the rules they check.
+//! A test harness that wraps the state machine with a clock and command helpers.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 

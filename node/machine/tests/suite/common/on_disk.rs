@@ -1,5 +1,4 @@
-//! A state where a node keeps it, for what a test in memory cannot tell: how much processor time an entry
-//! takes there. What other processes do meanwhile does not count.
+//! Runs the state machine on real storage to measure the CPU time per entry.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What people tried on their first day and what came of it: each is a thing that every user will try.
+//! Regression tests for edge cases that new users are likely to hit.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, Command, QUORATE, Terminal, runtime, s, until};
 /// A consumer that was killed is handed nothing, although its session goes on for a while: nobody would work
 /// on it, and with short leases all of it would fail again and again.
 #[test]
-fn who_was_killed_gets_nothing() {
+fn killed_consumer_is_assigned_no_more_messages() {
     let cluster = Cluster::start(1, &[]);
     for order in ["none", "key", "total"] {
         cluster.quorate(&["queue", "create", order, "--order", order, "--lease", "1s"]).ok();
@@ -40,7 +40,7 @@ fn who_was_killed_gets_nothing() {
 
 /// Of a file with a wrong line, everything before it is stored, and nothing behind it.
 #[test]
-fn nothing_overtakes_a_refused_line() {
+fn publish_stops_at_a_rejected_line() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--order", "total"]).ok();
     let key = |line: usize| if line == 500 { "k".repeat(1025) } else { "k".to_owned() };
@@ -78,7 +78,7 @@ fn a_slow_reader_gets_each_message_once() {
 
 /// Whoever only looks holds what it sees, and gives it back.
 #[tokio::test]
-async fn looking_parks_nothing() {
+async fn inspecting_messages_does_not_park_them() {
     let cluster = TestCluster::start().await;
     let command = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args);
     command(&["queue", "create", "q", "--lease", "6s", "--max-attempts", "1"]).run().ok();
@@ -97,7 +97,7 @@ async fn looking_parks_nothing() {
 /// Numbers that would be rounded, subjects that no pattern means, times and durations that can be read in two
 /// ways: all are refused with what to write instead.
 #[test]
-fn what_could_mean_two_things_is_refused() {
+fn ambiguous_input_is_rejected() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let id = b"{\"id\":18446744073709551617}\n";
@@ -133,7 +133,7 @@ fn repeated_headers_are_all_shown() {
 
 /// Nobody looks at an empty terminal for half a minute.
 #[test]
-fn a_command_says_early_that_nobody_answers() {
+fn command_warns_early_when_no_node_responds() {
     let alone = Command::new("http://127.0.0.1:1", &["queue", "list", "--timeout", "10s"]).start();
     until("a word about it", s(5), || {
         alone.complained().contains("cannot connect to 127.0.0.1:1").then_some(())
@@ -143,7 +143,7 @@ fn a_command_says_early_that_nobody_answers() {
 
 /// A name of any length is refused at once, with no more than its beginning, whatever it is to name.
 #[test]
-fn long_names_are_refused_at_once_and_cut() {
+fn long_names_are_rejected_immediately_and_truncated_in_the_error() {
     let cluster = Cluster::start(1, &[]);
     for bytes in [2_000, 5_000, 20_000] {
         let long = "x".repeat(bytes);
@@ -166,7 +166,7 @@ fn long_names_are_refused_at_once_and_cut() {
 
 /// A time to live of zero is refused, or means never: nothing that was taken with it goes.
 #[tokio::test]
-async fn a_time_to_live_of_zero_means_one_thing() {
+async fn accepted_zero_ttl_never_expires_messages_or_keys() {
     let cluster = TestCluster::start().await;
     let quorate = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args).run();
     quorate(&["queue", "create", "q", "--ttl", "1h"]).ok();
@@ -204,7 +204,7 @@ fn a_time_in_microseconds_is_refused() {
 
 /// What lies with a consumer that is frozen goes to another, and has not failed.
 #[test]
-fn who_is_frozen_keeps_nothing() {
+fn messages_of_a_frozen_consumer_are_reassigned() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--max-attempts", "1"]).ok();
     let frozen = cluster.command(&["receive", "q", "--follow"]).start();
@@ -218,7 +218,7 @@ fn who_is_frozen_keeps_nothing() {
 }
 
 #[test]
-fn a_node_that_waits_for_the_first_members_names_each_of_them_once() {
+fn bootstrapping_node_logs_each_missing_peer_once() {
     let mut cluster = Cluster::prepare(3, &[]);
     let said = |cluster: &Cluster, what: &str| cluster.nodes()[0].log_tail().matches(what).count();
     cluster.node(0).start();
@@ -229,7 +229,7 @@ fn a_node_that_waits_for_the_first_members_names_each_of_them_once() {
 }
 
 #[test]
-fn deleting_messages_asks_first_on_a_terminal_only() {
+fn deleting_messages_prompts_only_on_a_terminal() {
     let cluster = Cluster::start(1, &[]);
     let on_terminal = |args: &[&str]| Terminal::start(&cluster.endpoints(), args, 24, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();

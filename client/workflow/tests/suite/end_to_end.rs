@@ -1,4 +1,4 @@
-//! The whole workflow on a real node, whose clock the test moves.
+//! Tests the workflow end to end on a real node with a controllable clock.
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
 use std::time::{Duration, SystemTime};
@@ -28,7 +28,7 @@ async fn after_a_night(cluster: &TestCluster, client: &Client) -> SystemTime {
 }
 
 #[tokio::test]
-async fn orders_take_every_way_through_the_shop() {
+async fn orders_cover_every_workflow_path() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let night = after_a_night(&cluster, &client).await;

@@ -1,4 +1,4 @@
-//! Commands do not drop, cut short or leave undone anything in silence.
+//! Tests that commands never silently drop data, truncate output or skip work.
 
 use crate::harness::{Cluster, Output};
 
@@ -35,7 +35,7 @@ fn copies_and_pipes_keep_the_current_due_time() {
 }
 
 #[test]
-fn gaps_short_lists_and_rules_that_cannot_work_are_reported() {
+fn gaps_truncated_lists_and_ineffective_rules_are_reported() {
     let cluster = Cluster::start(1, &[]);
     run_all(&cluster, &["queue create a --retain count:2", "queue create b", "publish a 1", "copy a b"]);
     run_all(&cluster, &["publish a 2", "publish a 3", "publish a 4", "publish a 5"]);
@@ -54,7 +54,7 @@ fn gaps_short_lists_and_rules_that_cannot_work_are_reported() {
 }
 
 #[test]
-fn what_export_writes_import_takes() {
+fn import_accepts_export_output() {
     let [from, to] = [(); 2].map(|()| Cluster::start(1, &[]));
     run(&from, "namespace create shop");
     for line in ["queue create 1e3", "queue create null", "sub create null true", "sub delete null default"] {

@@ -1,4 +1,4 @@
-//! The record of administrative acts: who did what, in order, and no more than the last ones.
+//! Tests the ordered, bounded audit log of administrative actions.
 
 use crate::common::{World, publish};
 use quorate_machine::command::{Act, Actor, Batch, Command, CreateQueue, DeleteQueue, Op, RecordAudit};
@@ -20,7 +20,7 @@ fn note(subject: String) -> Op {
 }
 
 #[test]
-fn what_somebody_did_is_recorded_and_what_a_program_did_is_not() {
+fn audit_log_records_only_administrative_actions() {
     let (mut world, mut naive) = (World::new(), Naive::default());
     let missing = Op::DeleteQueue(DeleteQueue { name: "none".into(), ..DeleteQueue::default() });
     let commands = vec![
@@ -51,7 +51,7 @@ fn what_somebody_did_is_recorded_and_what_a_program_did_is_not() {
 }
 
 #[test]
-fn the_last_ones_are_remembered_and_found_by_their_time() {
+fn audit_log_keeps_recent_actions_and_is_searchable_by_time() {
     let mut world = World::new();
     let begun = world.clock_ms;
     for hundred in 0..=ACTS_MAX / 100 {

@@ -1,4 +1,4 @@
-//! A second edge is possible: the service of a node, driven in one process without any socket or wire.
+//! Calls a node's service layer in process, to show that it is independent of any network protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -144,7 +144,7 @@ async fn consume(service: &Service, context: &Context) {
 }
 
 #[test]
-fn a_service_without_any_wire_publishes_delivers_settles_transacts_and_reads() {
+fn service_layer_works_without_a_network_protocol() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let all = async {
         let node = start(dir.path()).await;
@@ -178,7 +178,7 @@ fn a_service_without_any_wire_publishes_delivers_settles_transacts_and_reads() {
 
 /// A consumer calculates the end of its leases from this time.
 #[test]
-fn a_consumer_that_attaches_before_the_node_leads_gets_the_time_of_the_leader() {
+fn consumer_attached_before_the_election_gets_the_leaders_time() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let context = |node: &Node| node.service().admit_node(String::new()).expect("it is a member");
     let all = async {
@@ -221,7 +221,7 @@ impl Clock for Stepped {
 
 /// The first leader after an outage steps in the same way, but stamps its step too soon for a test.
 #[test]
-fn a_read_after_a_step_of_time_shows_the_state_after_the_step() {
+fn read_after_a_clock_jump_reflects_the_new_time() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let all = async {
         let clock = Arc::new(Stepped::default());

@@ -1,4 +1,4 @@
-//! What Kubernetes demands of objects and no schema says, and what we demand of all of them.
+//! Checks rendered objects against Kubernetes and project rules that the schemas do not express.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Workers that die, by accident and of what they handle: sound messages do not suffer for it.
+//! Tests that random worker crashes and poison messages do not cause healthy messages to be parked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
 /// Two workers, of which one is killed twenty times, and a message that kills both. With keys, short leases
 /// and few attempts, that used to park customers who had done nothing.
 #[test]
-fn nobody_is_parked_for_another() {
+fn worker_crashes_do_not_park_healthy_messages() {
     let cluster = Cluster::start(1, &[]);
     let settings = [
         "--trace",

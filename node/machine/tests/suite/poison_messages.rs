@@ -1,4 +1,4 @@
-//! P9: a message that its consumers die of is found among sound ones, and parked; nothing else is.
+//! Tests that a message that crashes its consumers is parked, and that no other is (guarantee P9).
 
 use crate::common::{Got, LEASE_MS, World, attach, range};
 use prost::Message as _;
@@ -88,7 +88,7 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
 }
 
 #[test]
-fn who_kills_is_found_and_nobody_else_suffers() {
+fn only_the_message_that_crashes_consumers_is_parked() {
     let orders = [(Order::None, 0), (Order::Key, 1), (Order::Key, 8), (Order::Total, 0)];
     for (order, per_key_inflight) in orders {
         for (credit, concurrency) in [(1, 1), (2, 1), (32, 32), (256, 1), (256, 32)] {
@@ -110,7 +110,7 @@ fn who_kills_is_found_and_nobody_else_suffers() {
 }
 
 #[test]
-fn who_lives_clears_a_message() {
+fn explicit_retry_clears_poison_message_suspicion() {
     let mut world = world(Order::None, 0);
     for name in 1..=DEATHS_DEFAULT - 1 {
         let worker = attached(&mut world, name as u8, 1);

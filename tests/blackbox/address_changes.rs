@@ -1,4 +1,4 @@
-//! Members that come back under other addresses.
+//! Tests members that restart with new addresses.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn until_known(cluster: &Cluster) {
 }
 
 #[test]
-fn members_move_one_by_one_and_all_at_once() {
+fn members_change_address_one_by_one_and_all_at_once() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
@@ -62,7 +62,7 @@ fn members_move_one_by_one_and_all_at_once() {
 
 /// The address for clients can change alone, as that of a load balancer does.
 #[test]
-fn a_new_address_for_clients_is_known_after_a_restart() {
+fn new_client_address_is_advertised_after_restart() {
     let mut cluster = Cluster::start(3, &[]);
     let node = cluster.follower();
     let told = cluster.nodes()[node].client_addr.replace("127.0.0.1", "localhost");

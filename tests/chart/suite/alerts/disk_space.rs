@@ -1,4 +1,4 @@
-//! A node with little room.
+//! Triggers the alerts for low disk space.
 
 use std::fs;
 use std::future::ready;

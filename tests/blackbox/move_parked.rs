@@ -1,5 +1,4 @@
-//! Parked messages that are taken out of the way: moved to another queue, or published again with another
-//! body.
+//! Tests moving parked (dead-lettered) messages to another queue, or republishing them with a new body.
 
 use serde_json::Value;
 
@@ -30,7 +29,7 @@ fn receive(cluster: &Cluster, queue: &str) -> String {
 
 /// What failed is elsewhere, with its history, and what it held up goes on in its order.
 #[test]
-fn a_moved_message_tells_where_it_was_and_holds_up_nothing() {
+fn moved_message_records_its_origin_and_unblocks_its_queue() {
     let cluster = Cluster::start(1, &[]);
     failed(&cluster);
     let list = cluster.quorate(&["parked", "list", "orders"]).ok().stdout;
@@ -59,7 +58,7 @@ fn a_moved_message_tells_where_it_was_and_holds_up_nothing() {
 
 /// A body that was wrong is right, and the message is in the queue once.
 #[test]
-fn a_message_with_another_body_goes_to_the_end_of_its_queue() {
+fn edited_message_goes_to_the_end_of_its_queue() {
     let cluster = Cluster::start(1, &[]);
     failed(&cluster);
     let correct = |more: &[&str]| cluster.quorate(&[&["parked", "move", "orders"], more].concat());

@@ -1,4 +1,4 @@
-//! Mistakes that people make: each is told with what happened, why, and what to do, in the right exit code.
+//! Tests that CLI errors give the cause, a suggested fix and the correct exit code.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn told(output: &Output) -> &str {
 }
 
 #[test]
-fn a_misspelt_name_is_told_with_those_that_are_like_it() {
+fn misspelt_name_gets_suggestions() {
     let cluster = with_queues();
     for args in [
         &["stat", "ordres"][..],
@@ -66,7 +66,7 @@ fn a_misspelt_name_is_told_with_those_that_are_like_it() {
 
 /// Many are like it: the three likest.
 #[test]
-fn at_most_three_names_are_told() {
+fn at_most_three_names_are_suggested() {
     let cluster = Cluster::start(1, &[]);
     for number in 1..=9 {
         cluster.quorate(&["queue", "create", &format!("jobs-{number}")]).ok();
@@ -78,7 +78,7 @@ fn at_most_three_names_are_told() {
 }
 
 #[test]
-fn verbs_options_and_values_are_suggested() {
+fn subcommands_options_and_values_are_suggested() {
     for (args, tip) in [
         (&["queu", "list"][..], "'queue'"),
         (&["queue", "creat", "q"], "'create'"),
@@ -94,7 +94,7 @@ fn verbs_options_and_values_are_suggested() {
 /// With `-o json` a program reads why: one object on standard error, nothing on standard output, the same
 /// exit codes.
 #[test]
-fn a_failure_is_an_object_where_json_is_asked_for() {
+fn errors_are_json_when_json_output_is_requested() {
     let cluster = with_queues();
     let nobody = format!("http://127.0.0.1:{}", ports::free());
     let shape = ["action", "details", "error", "exit", "reason", "retry"];
@@ -136,7 +136,7 @@ fn an_unreachable_cluster_is_reported_without_suggestions() {
 
 /// What is wrong, why, and what to do: nobody is left with a bare fact.
 #[test]
-fn every_mistake_says_what_to_do() {
+fn every_user_error_suggests_an_action() {
     let cluster = with_queues();
     let nobody = format!("http://127.0.0.1:{}", ports::free());
     let peers = format!("http://{}", cluster.nodes()[0].peer_addr);

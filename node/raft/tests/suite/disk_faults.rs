@@ -1,4 +1,4 @@
-//! Disks as the cluster sees them: on three real replicas, one or more of whose disks hang or are full.
+//! Tests a three-replica cluster in which some disks hang or fill up.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn refusal(node: &Node) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_log_stands_still_lets_another_lead() {
+async fn leader_with_a_stalled_log_transfers_leadership() {
     let nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     nodes[old].serves().await;
@@ -47,7 +47,7 @@ async fn a_leader_whose_log_stands_still_lets_another_lead() {
 
 /// P8: writes wait for a log that takes no more, so they do not wait until it counts as stalled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_log_takes_no_more_lets_another_lead_at_once() {
+async fn leader_with_a_blocked_log_transfers_leadership_immediately() {
     let log_stall_after = Duration::from_secs(4);
     let nodes = cluster(quorate_raft::Settings { log_stall_after, ..settings() }).await;
     let old = leader(&nodes).await;
@@ -76,7 +76,7 @@ async fn a_leader_whose_log_takes_no_more_lets_another_lead_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_whose_disk_hangs_does_not_hold_the_log() {
+async fn follower_with_a_hung_disk_does_not_block_log_purging() {
     const BOUND: u64 = 512 << 10;
     const ENTRY: usize = 16 << 10;
     let nodes = cluster(quorate_raft::Settings { log_bytes_max: BOUND, ..settings() }).await;
@@ -107,7 +107,7 @@ async fn a_follower_whose_disk_hangs_does_not_hold_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_bytes_are_refused_before_a_majority_is_full() {
+async fn new_data_is_rejected_before_a_majority_of_disks_is_full() {
     let nodes = cluster(settings()).await;
     let lead = leader(&nodes).await;
     let followers = others(&nodes, lead);
@@ -128,7 +128,7 @@ async fn new_bytes_are_refused_before_a_majority_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_close_to_its_reserve_lets_another_lead_and_is_not_asked_back() {
+async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     let nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     nodes[old].disk.has(RESERVE + RESERVE / 8);
@@ -147,7 +147,7 @@ async fn a_leader_close_to_its_reserve_lets_another_lead_and_is_not_asked_back()
 
 /// What would make room lies behind more entries than it can hold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_nearly_full_gets_no_entries_and_then_a_snapshot() {
+async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let every = Duration::from_secs(3);
     let nodes = cluster(quorate_raft::Settings { retention_interval: every, ..settings() }).await;
     let lead = leader(&nodes).await;
@@ -172,7 +172,7 @@ async fn a_follower_that_is_nearly_full_gets_no_entries_and_then_a_snapshot() {
 
 /// That leader sends it no entries, and so never learns where its log ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_nearly_full_gets_a_snapshot_of_a_new_leader_too() {
+async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     let (full, new, old) = (&nodes[(old + 1) % 3], &nodes[(old + 2) % 3], &nodes[old]);
@@ -194,7 +194,7 @@ async fn a_follower_that_is_nearly_full_gets_a_snapshot_of_a_new_leader_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_all_are_full_one_leads_all_the_same() {
+async fn cluster_keeps_a_leader_when_all_disks_are_full() {
     let mut nodes = cluster(settings()).await;
     let old = leader(&nodes).await;
     // The leader comes last: it would hand over while the others have room.
@@ -214,7 +214,7 @@ async fn when_all_are_full_one_leads_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_a_majority_hangs_nothing_is_answered_and_then_all_of_it() {
+async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
     let nodes = cluster(settings()).await;
     let lead = leader(&nodes).await;
     let followers = others(&nodes, lead);
@@ -237,7 +237,7 @@ async fn while_a_majority_hangs_nothing_is_answered_and_then_all_of_it() {
 
 /// Heartbeat responses must not wait for a slow disk, or a healthy cluster reports `NO_QUORUM`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_whose_disks_are_slow_are_a_majority_until_their_disks_stand_still() {
+async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
     let log_stall_after = Duration::from_secs(4);
     let nodes = cluster(quorate_raft::Settings { log_stall_after, ..settings() }).await;
     let lead = leader(&nodes).await;

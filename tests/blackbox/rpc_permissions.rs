@@ -1,4 +1,4 @@
-//! Who may make which call.
+//! The permissions that each RPC requires.
 
 use prost::Message as _;
 use quorate_proto::v1;

@@ -1,5 +1,4 @@
-//! Queues and subscriptions that are deleted and made again under their names: what is late names nothing of
-//! the new ones.
+//! Tests that late requests cannot affect a queue or subscription that was deleted and recreated.
 
 use bytes::Bytes;
 use quorate_client::{

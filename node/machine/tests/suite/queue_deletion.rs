@@ -1,5 +1,4 @@
-//! Deleting a queue: the name is free at once, the sessions end, and ticks sweep the rest, a bounded part
-//! each.
+//! Tests queue deletion: the name is freed and sessions end at once, and ticks remove the data incrementally.
 
 use crate::common::{LEASE_MS, World, attach, positions, range};
 use bytes::Bytes;
@@ -43,7 +42,7 @@ fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
 
 /// Each sweep resumes where the last one stopped, so it does not rescan deleted rows.
 #[test]
-fn ticks_sweep_everything_in_bounded_steps() {
+fn ticks_collect_all_garbage_in_bounded_steps() {
     let mut world = World::new();
     world.create("jobs", Order::None).expect("the name is free");
     world.delete("jobs").expect("it is there");
@@ -84,7 +83,7 @@ fn ticks_sweep_everything_in_bounded_steps() {
 }
 
 #[test]
-fn deadlines_are_carried_out_in_bounded_steps() {
+fn deadlines_are_processed_in_bounded_steps() {
     let mut world = World::with_queue(Order::None);
     world.unchecked = true;
     const MESSAGES: usize = 300;
@@ -121,7 +120,7 @@ fn deadlines_are_carried_out_in_bounded_steps() {
 }
 
 #[test]
-fn bodies_are_slices_of_the_entry() {
+fn message_bodies_share_the_entry_buffer() {
     use quorate_machine::command::{Batch, Command};
     let mut world = World::with_queue(Order::None);
     let publish = Op::Publish(crate::common::publish("jobs", (0, 0), 0, &["some body", "another"]));

@@ -1,4 +1,4 @@
-//! The clock and the disk below a node, which a test can spoil and mend while the node runs.
+//! Injects and clears clock and disk faults on a running node.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

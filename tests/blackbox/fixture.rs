@@ -1,5 +1,4 @@
-//! What the examples of the help texts and the pinned shapes of JSON are about: a queue `orders` and a little
-//! around it.
+//! The fixture for the help examples and JSON schema tests: an `orders` queue and related resources.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! The files of a node over the years: free pages are released, damage is found, the rest can be read.
+//! Tests storage maintenance: compaction, scrubbing and offline inspection.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -80,7 +80,7 @@ fn members_are_compacted_past_the_watermark() {
 }
 
 #[test]
-fn a_scrub_finds_a_flipped_bit_and_the_node_gets_everything_from_the_others() {
+fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
     let mut cluster = Cluster::start(3, &["--rejoin"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     for body in ["one", "a body that will rot", "three"] {
@@ -103,7 +103,7 @@ fn a_scrub_finds_a_flipped_bit_and_the_node_gets_everything_from_the_others() {
 }
 
 #[test]
-fn a_slow_scrub_gives_way_once_nobody_waits_for_it() {
+fn abandoned_slow_scrub_yields_to_new_work() {
     let cluster = Cluster::start(1, &[]);
     ballast(&cluster, 5);
     let (members, runtime) = (cluster.client(s(30)).cluster(), runtime());
@@ -131,7 +131,7 @@ fn flip(dir: &Path, part: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn a_stopped_node_is_read_also_around_damage() {
+fn offline_inspection_reads_past_corruption() {
     let mut cluster = Cluster::start(1, &[]);
     let (dir, file, restored) =
         (cluster.nodes()[0].data_dir.display().to_string(), cluster.path("backup"), cluster.path("restored"));

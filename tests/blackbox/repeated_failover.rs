@@ -1,4 +1,4 @@
-//! A producer and a worker that go on, in order and without loss, whatever becomes of the leader.
+//! Tests that a producer and a worker keep order and lose nothing across repeated leader changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -141,7 +141,7 @@ fn in_order(handled: &[(u64, u64)], order: DeliveryOrder) -> usize {
 
 #[test]
 #[ignore = "full tier: slow; the conformance suite kills leaders in every run"]
-fn a_producer_and_a_worker_go_on_while_the_leader_changes_twenty_times() {
+fn producer_and_worker_survive_twenty_leader_changes() {
     let mut cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(60));
     let runtime = runtime();

@@ -1,5 +1,4 @@
-//! A consumer that is cut off, with messages in its hands that it was leased: it knows by its own clock when
-//! they are somebody else's.
+//! Tests that a partitioned consumer uses its own clock to detect that its leases have expired.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -71,7 +70,7 @@ async fn take(consumer: &mut Consumer, end: Instant, each: Duration) -> BTreeMap
 /// What was leased to a consumer that nothing reaches any more goes to another when the leases are over. The
 /// first one has most of it in its buffer, and hands out none of that from then on.
 #[test]
-fn who_is_cut_off_hands_out_nothing_that_another_has() {
+fn partitioned_consumer_does_not_deliver_reassigned_messages() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

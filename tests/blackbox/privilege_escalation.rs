@@ -1,4 +1,4 @@
-//! No indirect path gives a user more than its grants (P13).
+//! Tests that users cannot exceed their grants indirectly, such as through schedules (guarantee P13).
 
 use crate::harness::{Cluster, Output, s, until};
 
@@ -28,7 +28,7 @@ impl Users {
 }
 
 #[test]
-fn a_rule_and_a_schedule_stop_visibly_with_their_owners_grant() {
+fn revoking_the_owners_grant_visibly_stops_rules_and_schedules() {
     let users = Users::start();
     users.admin(&[
         "grant add u manage,peek secret",
@@ -57,7 +57,7 @@ fn a_rule_and_a_schedule_stop_visibly_with_their_owners_grant() {
 }
 
 #[test]
-fn a_schedule_shows_neither_its_message_nor_its_queue_and_is_audited() {
+fn schedule_does_not_leak_its_message_or_queue_and_is_audited() {
     let users = Users::start();
     users.admin(&[
         "schedule create s secret CONFIDENTIAL --cron @daily",
@@ -78,7 +78,7 @@ fn a_schedule_shows_neither_its_message_nor_its_queue_and_is_audited() {
 }
 
 #[test]
-fn a_namespace_cannot_be_guessed_and_a_removal_says_what_still_applies() {
+fn namespace_existence_is_hidden_and_grant_removal_reports_remaining_access() {
     let users = Users::start();
     users.admin(&["namespace create hidden", "grant add u consume order*"]);
     let [hidden, absent] = ["hidden", "absent"]
@@ -92,7 +92,7 @@ fn a_namespace_cannot_be_guessed_and_a_removal_says_what_still_applies() {
 }
 
 #[test]
-fn the_subjects_of_identity_providers_are_user_names() {
+fn identity_provider_subjects_are_valid_user_names() {
     let users = Users::start();
     for name in ["system:serviceaccount:shop:worker", "auth0|64f1c2", "_Xy12@clients"] {
         users.admin(&[&format!("user create {name} --token t --to {}", users.0.path(name))]);
