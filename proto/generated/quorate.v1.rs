@@ -656,7 +656,7 @@ pub mod producer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2504,7 +2504,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2549,7 +2549,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2594,7 +2594,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2639,7 +2639,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2684,7 +2684,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PauseSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2728,7 +2728,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SeekSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2773,7 +2773,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UnparkSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2818,7 +2818,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExplainSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2863,7 +2863,7 @@ pub mod subscriptions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumersSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3856,7 +3856,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3899,7 +3899,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3942,7 +3942,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ShowSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3987,7 +3987,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4032,7 +4032,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4075,7 +4075,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PurgeSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4118,7 +4118,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RescheduleSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4161,7 +4161,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PeekSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4250,7 +4250,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StatSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4293,7 +4293,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TraceSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5025,7 +5025,7 @@ pub mod transactions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = OpenSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5070,7 +5070,7 @@ pub mod transactions_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransactSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5463,7 +5463,7 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5506,7 +5506,7 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5549,7 +5549,7 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5886,7 +5886,7 @@ pub mod state_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5929,7 +5929,7 @@ pub mod state_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5972,7 +5972,7 @@ pub mod state_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6713,7 +6713,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6756,7 +6756,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6799,7 +6799,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6842,7 +6842,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6885,7 +6885,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateTokenSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6928,7 +6928,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RevokeTokenSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6971,7 +6971,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WhoAmISvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7014,7 +7014,7 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CanSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7551,7 +7551,7 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7596,7 +7596,7 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7641,7 +7641,7 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7686,7 +7686,7 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7731,7 +7731,7 @@ pub mod namespaces_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ShowSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8170,7 +8170,7 @@ pub mod schedules_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PutSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8215,7 +8215,7 @@ pub mod schedules_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8260,7 +8260,7 @@ pub mod schedules_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9044,7 +9044,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeclareQueueSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9089,7 +9089,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetQueueSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9134,7 +9134,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RenewQueueSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9179,7 +9179,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveQueueSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9224,7 +9224,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeclareExchangeSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9269,7 +9269,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListExchangesSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9314,7 +9314,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveExchangeSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9357,7 +9357,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BindSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9402,7 +9402,7 @@ pub mod topology_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBindingsSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10494,7 +10494,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MembersSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10537,7 +10537,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = StatusSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10582,7 +10582,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransferLeaderSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10625,7 +10625,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DrainSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10670,7 +10670,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveMemberSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10713,7 +10713,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VersionSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10758,7 +10758,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RaiseVersionSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10801,7 +10801,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecoverSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10844,7 +10844,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AuditSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10933,7 +10933,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CompactSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10976,7 +10976,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScrubSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11019,7 +11019,7 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DiagnoseSvc(inner);
-                        let codec = crate::codec::Counting::default();
+                        let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

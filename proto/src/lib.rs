@@ -5,6 +5,7 @@
 #![allow(missing_docs, clippy::too_many_lines)]
 
 pub mod codec;
+mod erased;
 pub mod unary;
 
 /// The public API.

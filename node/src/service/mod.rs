@@ -4,6 +4,9 @@
 //! A request starts with [`Service::admit`], which authenticates the caller and returns the [`Context`] that
 //! the other operations require. Producer and consumer sessions map a request stream to a response stream
 //! ([`produce`], [`consume`]).
+//!
+//! The steps that all requests share return boxed futures: an `async fn` is type-checked again for each
+//! caller, and compiled again in each crate that awaits it.
 
 pub mod access;
 mod acts;
@@ -53,9 +56,10 @@ pub mod users;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
-use quorate_machine::reply::Refusal;
+use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::EXCHANGES;
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
@@ -239,12 +243,18 @@ impl Service {
     ///
     /// # Errors
     /// See [`AdmitError`].
-    pub async fn admit(&self, credentials: &Credentials, namespace: String) -> Result<Context, AdmitError> {
-        let context = self.admit_node(namespace)?;
-        let principal = self.authenticate(self.shard(&context)?, credentials).await?;
-        let context = Context::new(principal, context.namespace().to_owned(), context.shard());
-        self.let_ask(&context).await?;
-        Ok(context)
+    pub fn admit<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        namespace: String,
+    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
+        Box::pin(async move {
+            let context = self.admit_node(namespace)?;
+            let principal = self.authenticate(self.shard(&context)?, credentials).await?;
+            let context = Context::new(principal, context.namespace().to_owned(), context.shard());
+            self.let_ask(&context).await?;
+            Ok(context)
+        })
     }
 
     /// Admits another request that arrived together with an admitted one, without authenticating again.
@@ -284,8 +294,7 @@ impl Service {
     /// Proposes a command and waits for its reply.
     async fn propose<C: Ask>(&self, context: &Context, command: C) -> Result<C::Reply, CommandError> {
         let command = check(context, command.into())?;
-        let room = self.0.admission.command_permit(cost(&command)).await?;
-        self.propose_with::<C>(context, command, room).await
+        typed::<C>(self.propose_any(context, command, None).await?)
     }
 
     /// The same of a command that was checked. `room` is what its bytes are counted against.
@@ -295,18 +304,33 @@ impl Service {
         command: Measured,
         room: Permit,
     ) -> Result<C::Reply, CommandError> {
-        let shard = self.shard(context)?;
-        if shard.replica.written_version() < EXCHANGES
-            && let Some(Err(refusal)) = command.op().map(Op::check_before_exchanges)
-            && !Box::pin(self.is_active(context, EXCHANGES)).await?
-        {
-            return Err(refusal.into());
-        }
-        if let Some(refusal) = shard.precheck(&command).await? {
-            return Err(refusal.into());
-        }
-        let pending = shard.take(command, Urgency::AtOnce, room).await?;
-        reply::<C>(shard, pending.answer().await)
+        typed::<C>(self.propose_any(context, command, Some(room)).await?)
+    }
+
+    fn propose_any<'a>(
+        &'a self,
+        context: &'a Context,
+        command: Measured,
+        room: Option<Permit>,
+    ) -> BoxFuture<'a, Result<Reply, CommandError>> {
+        Box::pin(async move {
+            let room = match room {
+                Some(room) => room,
+                None => self.0.admission.command_permit(cost(&command)).await?,
+            };
+            let shard = self.shard(context)?;
+            if shard.replica.written_version() < EXCHANGES
+                && let Some(Err(refusal)) = command.op().map(Op::check_before_exchanges)
+                && !self.is_active(context, EXCHANGES).await?
+            {
+                return Err(refusal.into());
+            }
+            if let Some(refusal) = shard.precheck(&command).await? {
+                return Err(refusal.into());
+            }
+            let pending = shard.take(command, Urgency::AtOnce, room).await?;
+            Ok(pending.answer().await.map_err(|e| shard.not_done(e))??)
+        })
     }
 
     /// Takes a command without messages into the order of commands.
@@ -376,7 +400,10 @@ fn cost(command: &Measured) -> usize {
 
 /// The reply of a command in the answer to it.
 fn reply<C: Ask>(shard: &Shard, answer: proposal::Answer) -> Result<C::Reply, CommandError> {
-    let reply = answer.map_err(|e| shard.not_done(e))??;
+    typed::<C>(answer.map_err(|e| shard.not_done(e))??)
+}
+
+fn typed<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
     C::reply(reply)
         .ok_or_else(|| CommandError::Internal("unexpected reply type from the state machine".into()))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_machine::command::{Measured, Op};
 use quorate_machine::reply::Refusal;
 use quorate_raft::{Leadership, NotDone, Replica};
@@ -111,24 +112,31 @@ impl Shard {
         if at_once.is_none() || planted(Bug::ForeseenWithoutBarrier) {
             return Ok(at_once);
         }
-        // Boxed, so that the future of every command is not as large as this rare one.
-        let (found, _) = Box::pin(self.read(|state| op.precheck(state))).await?;
+        let (found, _) = self.read(|state| op.precheck(state)).await?;
         Ok(found?)
     }
 
     /// Reads the state, linearizably: what was acknowledged before the call is seen. Comes with the index of
     /// the entry whose state it was.
     pub async fn read<T>(&self, look: impl FnOnce(&StateReader<'_>) -> T) -> Result<(T, u64), ShardError> {
-        self.await_leader().await?;
-        let barriers = if planted(Bug::BarrierSkipped) { 0 } else { 1 };
-        for _ in 0..barriers + u32::from(buggify("node/shard/another_barrier")) {
-            self.replica.read_barrier(READ_TIMEOUT).await.map_err(|e| self.not_done(e))?;
-        }
-        // After an outage the state still has what has expired meanwhile.
-        self.time.stamped().await;
+        self.barrier().await?;
         let state = self.state().read(); // holds the next entry back until both are read
         let applied_index = self.state().applied().last.map_or(0, |id| id.index);
         Ok((look(&state), applied_index))
+    }
+
+    /// Boxed, so that it is compiled once for all reads.
+    fn barrier(&self) -> BoxFuture<'_, Result<(), ShardError>> {
+        Box::pin(async move {
+            self.await_leader().await?;
+            let barriers = if planted(Bug::BarrierSkipped) { 0 } else { 1 };
+            for _ in 0..barriers + u32::from(buggify("node/shard/another_barrier")) {
+                self.replica.read_barrier(READ_TIMEOUT).await.map_err(|e| self.not_done(e))?;
+            }
+            // After an outage the state still has what has expired meanwhile.
+            self.time.stamped().await;
+            Ok(())
+        })
     }
 
     /// The shard's state.

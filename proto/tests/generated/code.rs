@@ -53,7 +53,22 @@ pub fn generate(out: &Path) -> std::io::Result<()> {
         .out_dir(out)
         .codec_path("crate::codec::Counting")
         .bytes(".") // bodies are slices of the receive buffer
-        .compile_fds(descriptors)
+        .compile_fds(descriptors)?;
+    ["quorate.v1.rs", "quorate.peer.v1.rs"].into_iter().try_for_each(|file| {
+        std::fs::write(out.join(file), erase_unary_methods(&std::fs::read_to_string(out.join(file))?))
+    })
+}
+
+/// Makes the servers use `src/erased.rs`. tonic's generator has no option for that.
+fn erase_unary_methods(code: &str) -> String {
+    const TYPED: &str = "let codec = crate::codec::Counting::default();";
+    const ERASED: &str = "let (method, codec) = crate::erased::erase(method);";
+    let join = |before: String, rest: String| {
+        before + if rest.contains("grpc.unary(method, req)") { ERASED } else { TYPED } + &rest
+    };
+    let code = code.split(TYPED).map(str::to_owned).reduce(join).unwrap_or_default();
+    assert!(code.contains(ERASED), "tonic generates different code now");
+    code
 }
 
 /// How many parts each message of a call may have: what clients ask is counted, answers and what nodes say
