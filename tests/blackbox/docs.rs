@@ -30,7 +30,7 @@ const BEGINNINGS: [&str; 10] = [
     "curl http://localhost:7402/v1/",
     "helm ",
     "kubectl ",
-    "cargo run --release -- ",
+    "cargo run -- ",
     "cargo xtask test",
     "cargo build --manifest-path sim/Cargo.toml",
     "target/debug/quorate-sim ",

@@ -12,7 +12,7 @@ use crate::harness::{Command, Dev, Postgres};
 
 const LINES_MAX: usize = 80;
 /// Builds all of them, as the tests are built.
-const BUILD: &str = "cargo build --workspace --examples";
+const BUILD: &str = "cargo test --workspace --no-run, or `cargo xtask full` for outbox";
 
 /// A program, and what it says about itself.
 pub struct Example {

@@ -13,7 +13,7 @@ const PAGE: &str = "docs/guide.md";
 const OTHERS: [&str; 4] =
     ["docs/from-rabbitmq.md", "docs/from-kafka.md", "docs/from-sqs.md", "docs/recipes.md"];
 /// What runs in the first terminal.
-const SERVER: &str = "cargo build --release\ntarget/release/quorate dev";
+const SERVER: &str = "cargo build\ntarget/debug/quorate dev";
 /// How the guide calls an example.
 const CALL: &str = "cargo run -q -p quorate-client --example ";
 

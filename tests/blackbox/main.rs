@@ -22,6 +22,7 @@ mod commit_stream;
 mod contexts;
 mod convert;
 mod definitions;
+mod dev;
 mod directories;
 mod disks;
 mod docs;

@@ -7,9 +7,9 @@ use crate::harness::root;
 use crate::harness::{Command, Dev, QUORATE, s};
 
 /// How the README calls the command.
-const CALL: &str = "cargo run --release -- ";
+const CALL: &str = "cargo run -- ";
 /// What runs in the first terminal.
-const SERVER: &str = "cargo run --release -- dev";
+const SERVER: &str = "cargo run -- dev";
 
 /// The lines of all `sh` blocks, in their order.
 fn shell_lines() -> Vec<String> {

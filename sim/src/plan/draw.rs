@@ -1,4 +1,4 @@
-//! Draws the faults of a kind.
+//! Draws the random parameters of one fault, such as its target node and its severity.
 
 use std::time::Duration;
 

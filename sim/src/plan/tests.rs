@@ -1,3 +1,5 @@
+//! Tests that fault plans are reproducible, stay within the fault model and follow their profile.
+
 use std::collections::BTreeSet;
 
 use super::{CLOCK_OFF_MS_MAX, ClockFault, Fault, Kind, Plan};

@@ -1,4 +1,4 @@
-//! Workers keep their leases while time passes. On simulated time, no stall of the machine can end one.
+//! Tests that workers extend their message leases. Time is simulated, so a slow host cannot expire one.
 
 use std::sync::Arc;
 use std::time::Duration;

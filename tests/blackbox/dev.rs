@@ -1,0 +1,68 @@
+//! `quorate dev --listen`, and how a build identifies itself.
+
+use std::net::TcpStream;
+
+use crate::harness::network::{Network, address};
+use crate::harness::{Command, Dev, ports};
+
+fn curl(url: &str) -> String {
+    Command::of("curl", "", &["-sSf", "--noproxy", "*", url]).run().ok().stdout
+}
+
+#[test]
+fn version_flag_and_metric_show_the_same_commit_and_formats() {
+    let (commit, formats) = (env!("QUORATE_BUILD_COMMIT"), format!("1-{}", quorate_machine::FORMAT_VERSION));
+    let version = Command::new("", &["--version"]).run().ok().stdout;
+    assert_eq!(version, format!("quorate {} (commit {commit}, formats {formats})\n", env!("CARGO_PKG_VERSION")));
+    let scratch = tempfile::tempdir().unwrap();
+    let dev = Dev::start(1, &["--ephemeral"], scratch.path());
+    let metrics = curl(&format!("{}metrics", dev.console()));
+    assert!(metrics.contains(&format!("commit=\"{commit}\",formats=\"{formats}\"}} 1")), "{metrics}");
+}
+
+#[test]
+fn dev_and_bench_warn_about_an_unoptimised_build() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dev = Dev::start(1, &["--ephemeral"], scratch.path());
+    let bench = dev.quorate(&["bench", "publish", "--rate", "50", "--seconds", "1", "--warmup", "100ms"]);
+    for output in [bench, dev.interrupt()] {
+        assert_eq!(output.ok().stderr.contains("not optimised"), cfg!(debug_assertions));
+    }
+}
+
+#[test]
+fn listen_beyond_loopback_needs_authentication_or_a_flag() {
+    // Without the check, the data directory would stop the start before anything listens.
+    for ip in ["0.0.0.0", "::"] {
+        let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
+        dev.run().fails(2, &[ip, "--secure", "--insecure"]);
+    }
+}
+
+#[test]
+fn listen_moves_the_client_ports_and_keeps_the_data() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (dir, amqp) = (scratch.path().to_str().unwrap(), ports::free().to_string());
+    let (ca, token) = (format!("--ca-cert={dir}/tls/ca.crt"), format!("--token-file={dir}/admin.token"));
+    for (ip, action) in [("127.0.0.1", "create"), ("127.0.0.2", "show")] {
+        let dev = Dev::start(1, &["--secure", "--data-dir", dir, "--amqp", &amqp, "--listen", ip], scratch.path());
+        assert!(dev.endpoints.contains(ip) && dev.console().contains(ip));
+        dev.quorate(&["queue", action, "orders", &ca, &token]).ok();
+        TcpStream::connect(format!("{ip}:{amqp}")).unwrap();
+        dev.interrupt().ok();
+    }
+}
+
+#[test]
+#[ignore = "full tier: needs root"]
+fn listen_on_all_addresses_serves_clients_but_not_peers() {
+    Network::around(|_| {
+        let scratch = tempfile::tempdir().unwrap();
+        let dev = Dev::start(3, &["--ephemeral", "--listen", "0.0.0.0", "--insecure"], scratch.path());
+        let host = address(crate::harness::network::CLIENTS);
+        Command::new(&dev.endpoints.replace("127.0.0.1", &host), &["queue", "create", "orders"]).run().ok();
+        assert!(curl(&format!("{}v1/queues", dev.console().replace("127.0.0.1", &host))).contains("orders"));
+        let port: u16 = dev.endpoints.rsplit(':').next().unwrap().parse().unwrap();
+        assert!(TcpStream::connect((host, port + 1)).is_err());
+    });
+}
