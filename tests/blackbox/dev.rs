@@ -13,7 +13,10 @@ fn curl(url: &str) -> String {
 fn version_flag_and_metric_show_the_same_commit_and_formats() {
     let (commit, formats) = (env!("QUORATE_BUILD_COMMIT"), format!("1-{}", quorate_machine::FORMAT_VERSION));
     let version = Command::new("", &["--version"]).run().ok().stdout;
-    assert_eq!(version, format!("quorate {} (commit {commit}, formats {formats})\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(
+        version,
+        format!("quorate {} (commit {commit}, formats {formats})\n", env!("CARGO_PKG_VERSION"))
+    );
     let scratch = tempfile::tempdir().unwrap();
     let dev = Dev::start(1, &["--ephemeral"], scratch.path());
     let metrics = curl(&format!("{}metrics", dev.console()));
@@ -45,7 +48,8 @@ fn listen_moves_the_client_ports_and_keeps_the_data() {
     let (dir, amqp) = (scratch.path().to_str().unwrap(), ports::free().to_string());
     let (ca, token) = (format!("--ca-cert={dir}/tls/ca.crt"), format!("--token-file={dir}/admin.token"));
     for (ip, action) in [("127.0.0.1", "create"), ("127.0.0.2", "show")] {
-        let dev = Dev::start(1, &["--secure", "--data-dir", dir, "--amqp", &amqp, "--listen", ip], scratch.path());
+        let dev =
+            Dev::start(1, &["--secure", "--data-dir", dir, "--amqp", &amqp, "--listen", ip], scratch.path());
         assert!(dev.endpoints.contains(ip) && dev.console().contains(ip));
         dev.quorate(&["queue", action, "orders", &ca, &token]).ok();
         TcpStream::connect(format!("{ip}:{amqp}")).unwrap();

@@ -2,14 +2,17 @@
 //!
 //! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in
 //! [`routes`] then takes it apart with [`extract`], calls the node's service layer, and answers with the
-//! types in [`json`] or a [`problem`]. The OpenAPI description is generated from the handlers.
+//! types in [`json`] or a [`problem`]. A test generates the OpenAPI description from the handlers.
 
 mod console;
 mod extract;
 mod gate;
+#[cfg(test)]
+mod generate_openapi;
 mod json;
 mod openapi;
 mod problem;
+mod route;
 mod routes;
 
 use std::sync::Arc;
@@ -21,9 +24,6 @@ use quorate_node::http::Port;
 
 use gate::Gate;
 use problem::Problem;
-
-/// The state of every handler.
-type Node = Arc<Port>;
 
 /// All routes, for [`quorate_node::Components::http_api`].
 pub fn routes(port: Port) -> Router {
@@ -41,7 +41,7 @@ pub fn routes(port: Port) -> Router {
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
-    let api = Router::from(routes::all())
+    let api = openapi::router(routes::ALL)
         .route_layer(from_fn_with_state(gate, gate::pass))
         .method_not_allowed_fallback(wrong_method);
     let api = match gate::cors(&node.settings.cors_origins) {

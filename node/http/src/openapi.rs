@@ -1,52 +1,38 @@
-//! Completes the generated OpenAPI description with what all routes share, and tells the gate what each route
-//! accepts.
+//! Reads the committed OpenAPI description, which gives each handler its path, method and parameters.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use serde_json::{Value, json};
-use utoipa::OpenApi;
+use axum::Router;
+use axum::http::Method;
+use serde_json::Value;
 
 use crate::gate::Accepts;
-use crate::problem::{MEDIA_TYPE, ProblemBody};
+use crate::route::{Node, Route};
 
-/// Schemas that no handler's body refers to.
-#[derive(OpenApi)]
-#[openapi(components(schemas(ProblemBody)))]
-pub struct Base;
+pub const DOCUMENT: &str = include_str!("../openapi.json");
 
-/// Routes that do not belong to a namespace.
-const GLOBAL: [&str; 6] =
-    ["/v1/cluster", "/v1/audit", "/v1/users", "/v1/session", "/v1/namespaces", "/v1/openapi.json"];
+/// Each operation, with its path as axum matches it and its method in lower case.
+fn each() -> impl Iterator<Item = (String, &'static String, &'static Value)> {
+    static PARSED: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(DOCUMENT).expect("it is JSON"));
+    let members = |object: &'static Value| object.as_object().into_iter().flatten();
+    members(&PARSED["paths"]).flat_map(move |(path, item)| {
+        // A key may contain slashes, for which OpenAPI has no syntax.
+        members(item).map(|(method, operation)| (path.replace("/kv/{key}", "/kv/{*key}"), method, operation))
+    })
+}
 
-const ERRORS: [(&str, &str); 13] = [
-    ("400", "The request is invalid."),
-    ("401", "Credentials are missing or invalid."),
-    ("403", "The user lacks a permission, or the request comes from another web site."),
-    ("404", "Something that the request names does not exist."),
-    ("408", "The body did not arrive in time."),
-    ("409", "The request conflicts with the current state, or a limit is reached."),
-    ("412", "A precondition does not hold."),
-    ("413", "The body is too large."),
-    ("422", "The Idempotency-Key cannot be used for this request."),
-    ("429", "A rate or memory limit is reached. Nothing happened."),
-    ("503", "There is no leader at the moment. Nothing happened."),
-    ("504", "The leader changed, and the request may or may not have taken effect."),
-    ("507", "Disk space is low. Nothing happened."),
-];
+pub fn router(routes: &[&[Route]]) -> Router<Node> {
+    let described: Vec<_> = each().collect();
+    routes.iter().copied().flatten().fold(Router::new(), |router, route| {
+        let found = described.iter().find(|(.., operation)| operation["operationId"] == route.operation_id);
+        let (path, method, _) = found.expect("openapi.json is current");
+        let method: Method = method.to_uppercase().parse().expect("an HTTP method");
+        router.route(path, (route.serve)(method.try_into().expect("a standard method")))
+    })
+}
 
-/// The description as `/v1/openapi.json` serves it.
-pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
-    let mut document = completed();
-    if let Some(paths) = document["paths"].as_object_mut() {
-        // OpenAPI has no syntax for a parameter that spans segments.
-        *paths =
-            std::mem::take(paths).into_iter().map(|(path, item)| (path.replace('*', ""), item)).collect();
-    }
-    format!("{document:#}\n")
-});
-
-/// What each route accepts, by its path as axum matches it and its method in lower case.
+/// What each route accepts, by path and method.
 pub fn operations() -> BTreeMap<String, BTreeMap<String, Accepts>> {
     let accepts = |operation: &Value| {
         let names = |place: &str| {
@@ -61,141 +47,9 @@ pub fn operations() -> BTreeMap<String, BTreeMap<String, Accepts>> {
             has_body: operation["requestBody"].is_object(),
         }
     };
-    let members = |object: &Value| object.as_object().cloned().into_iter().flatten();
-    let methods =
-        |item: Value| members(&item).map(|(method, operation)| (method, accepts(&operation))).collect();
-    members(&completed()["paths"]).map(|(path, item)| (path, methods(item))).collect()
-}
-
-fn completed() -> Value {
-    let mut document = json!(crate::routes::all().into_openapi());
-    document["info"] = json!({
-        "title": "Quorate HTTP API",
-        "version": "1",
-        "description": "Every node answers every request. Durations are milliseconds, and times are RFC 3339. \
-                        Bytes that are not UTF-8 appear in a field whose name ends in `_base64`.",
-        "license": { "name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE") },
-    });
-    document["security"] = json!([{ "token": [] }, { "password": [] }, {}]);
-    document["components"]["securitySchemes"] = json!({
-        "token": { "type": "http", "scheme": "bearer" },
-        "password": { "type": "http", "scheme": "basic" },
-    });
-    for (status, description) in ERRORS {
-        let content = json!({ MEDIA_TYPE: { "schema": { "$ref": "#/components/schemas/Problem" } } });
-        document["components"]["responses"][status] =
-            json!({ "description": description, "content": content });
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (path, method, operation) in each() {
+        all.entry(path).or_default().insert(method.clone(), accepts(operation));
     }
-    for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
-        for (method, operation) in item.as_object_mut().into_iter().flatten() {
-            add_parameters(path, operation);
-            add_errors(method, operation);
-            // utoipa describes an optional body as one that may be `null`.
-            if let Some(schema) = operation.pointer_mut("/requestBody/content/application~1json/schema")
-                && let Some(object) = schema.pointer("/oneOf/0").cloned()
-            {
-                *schema = object;
-            }
-        }
-    }
-    document
-}
-
-fn add_parameters(path: &str, operation: &mut Value) {
-    let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let in_path = names.map(|name| {
-        let schema = match name {
-            "position" => json!({ "type": "integer", "format": "int64", "minimum": 1 }),
-            _ => json!({ "type": "string", "minLength": 1 }),
-        };
-        json!({ "name": name.trim_start_matches('*'), "in": "path", "required": true, "schema": schema })
-    });
-    let own = operation["parameters"].as_array().cloned().unwrap_or_default();
-    let namespace = (!GLOBAL.iter().any(|global| path.starts_with(global))).then(|| {
-        let schema = json!({ "type": "string", "default": "default" });
-        json!({ "name": "namespace", "in": "query", "description": "The namespace.", "schema": schema })
-    });
-    operation["parameters"] = in_path.chain(own).chain(namespace).collect();
-}
-
-fn add_errors(method: &str, operation: &mut Value) {
-    let has_body = operation["requestBody"].is_object();
-    for (status, _) in ERRORS {
-        let applies = match status {
-            "408" | "413" => has_body,
-            "412" | "422" | "507" => method != "get",
-            _ => true,
-        };
-        if applies {
-            operation["responses"][status] = json!({ "$ref": format!("#/components/responses/{status}") });
-        }
-    }
-}
-
-#[cfg(test)]
-#[path = "../../../tests/released/check.rs"]
-mod released;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The console's types are generated from the file.
-    #[test]
-    fn committed_openapi_spec_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
-        if std::env::var("QUORATE_GOLDEN").is_ok_and(|mode| mode == "write") {
-            std::fs::write(path, &*DOCUMENT).unwrap();
-        }
-        assert!(
-            std::fs::read_to_string(path).unwrap() == *DOCUMENT,
-            "run this test with QUORATE_GOLDEN=write"
-        );
-    }
-
-    /// Properties with their types, and the values of enums.
-    fn list_schema(name: &str, schema: &Value, found: &mut Vec<String>) {
-        for (key, property) in schema["properties"].as_object().into_iter().flatten() {
-            let kind = ["/$ref", "/oneOf/0/$ref", "/items/$ref", "/type/0", "/type"]
-                .iter()
-                .find_map(|at| property.pointer(at));
-            found.push(format!("{name}.{key}: {}", kind.and_then(Value::as_str).unwrap_or("any")));
-        }
-        found
-            .extend(schema["enum"].as_array().into_iter().flatten().map(|value| format!("{name} = {value}")));
-        for part in ["allOf", "oneOf"].iter().filter_map(|list| schema[list].as_array()).flatten() {
-            list_schema(name, part, found);
-        }
-    }
-
-    #[test]
-    fn released_routes_parameters_and_keys_are_kept() {
-        let (document, mut found) = (completed(), Vec::new());
-        for (path, methods) in operations() {
-            for (method, Accepts { query, headers, .. }) in methods {
-                found.push(format!("{method} {path}"));
-                found.extend(query.iter().chain(&headers).map(|name| format!("{method} {path} {name}")));
-            }
-        }
-        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
-            list_schema(name, schema, &mut found);
-        }
-        released::assert_kept(
-            "http",
-            found.into_iter().map(|line| line.replace("#/components/schemas/", "")),
-        );
-    }
-
-    #[test]
-    fn every_reference_resolves_and_every_operation_has_its_own_id() {
-        let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
-        let values =
-            |key: &'static str| DOCUMENT.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());
-        for target in values("\"$ref\": \"#") {
-            assert!(document.pointer(target).is_some(), "{target}");
-        }
-        let ids: Vec<&str> = values("\"operationId\": \"").collect();
-        assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len());
-        assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
-    }
+    all
 }

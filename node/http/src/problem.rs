@@ -9,7 +9,6 @@ use axum::response::{IntoResponse, Response};
 use quorate_node::service::describe::{Describe, Description};
 use quorate_node::service::reason::Reason;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 pub const MEDIA_TYPE: &str = "application/problem+json";
 
@@ -23,8 +22,9 @@ pub struct Problem {
 }
 
 /// An error (RFC 9457).
-#[derive(Serialize, ToSchema)]
-#[schema(as = Problem)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = Problem))]
 pub struct ProblemBody {
     /// `urn:quorate:reason:` followed by the reason.
     #[serde(rename = "type")]

@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use crate::Node;
 use crate::problem::{Problem, Result};
+use crate::route::Node;
 
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Holds the largest message in Base64.
@@ -106,23 +106,31 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
         if text::without_bom(&body.bytes).is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"[")) {
             return Err(Problem::field("body", "must be a JSON object"));
         }
-        parse_json(&body.bytes).map(Self)
+        parse_naming_fields(&body.bytes).map(Self)
     }
 }
 
-/// Errors name the field.
+/// For large bodies: tracking the path is slower, so it is left to a second pass.
 pub fn parse_json<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+    serde_json::from_slice(bytes).or_else(|_| parse_naming_fields(bytes))
+}
+
+fn parse_naming_fields<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
-    let bytes = if bytes.trim_ascii().is_empty() { b"{}" } else { bytes };
-    let parse = || serde_json::Deserializer::from_slice(bytes);
-    // Tracking the path is slower, so it is left to a second pass.
-    serde_json::from_slice(bytes).map_err(|error| {
-        match serde_path_to_error::deserialize::<_, T>(&mut parse()) {
-            Err(tracked) if error.is_data() && tracked.path().iter().len() > 0 => {
-                Problem::field(&tracked.path().to_string(), error)
-            }
-            _ if error.is_data() => Problem::field("body", error),
-            _ => Problem::field("body", format!("is not valid JSON: {error}")),
-        }
-    })
+    let mut json =
+        serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() { b"{}" } else { bytes });
+    let value = serde_path_to_error::deserialize(&mut json).map_err(unparsed)?;
+    json.end().map(|()| value).map_err(not_json)
+}
+
+fn unparsed(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {
+    match error.inner().is_data() {
+        true if error.path().iter().len() > 0 => Problem::field(&error.path().to_string(), error.inner()),
+        true => Problem::field("body", error.inner()),
+        false => not_json(error.into_inner()),
+    }
+}
+
+fn not_json(error: serde_json::Error) -> Problem {
+    Problem::field("body", format!("is not valid JSON: {error}"))
 }

@@ -13,9 +13,9 @@ use quorate_node::service::connections::{ConnectionId, Share};
 use quorate_node::service::{Context, Service};
 use serde::Serialize;
 
-use crate::Node;
 use crate::json::respond;
 use crate::problem::{Problem, Result};
+use crate::route::Node;
 
 pub const SESSION_COOKIE: &str = "quorate_session";
 /// The cookie counts only with this header, which a page of another origin cannot send.

@@ -64,6 +64,7 @@ pub fn replayed(is_replayed: bool) -> Option<[(&'static str, &'static str); 1]> 
 }
 
 /// Describes the header.
+#[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
@@ -74,6 +75,7 @@ pub struct IdempotencyKey {
 }
 
 /// Describes the header.
+#[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]

@@ -14,6 +14,7 @@ const PREFIX: &str = "quorate-";
 const FIELDS: [&str; 7] = ["key", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority"];
 
 /// For a raw body. `Quorate-Header-NAME` adds a message header.
+#[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]

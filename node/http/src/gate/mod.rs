@@ -18,8 +18,8 @@ use axum::response::{IntoResponse as _, Response};
 use quorate_node::http::{Connection, Forwarded, SHORT_BYTES_MAX};
 use quorate_node::service::reason::Reason;
 
-use crate::Node;
 use crate::problem::{Problem, Result};
+use crate::route::Node;
 pub use accepts::Accepts;
 pub use origin::cors;
 

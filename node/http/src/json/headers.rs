@@ -10,7 +10,6 @@ use quorate_machine::message::Header;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use utoipa::ToSchema;
 
 use super::bounded;
 
@@ -20,11 +19,13 @@ pub const HEADERS_PARSED_MAX: usize = 96;
 
 /// Headers by name. Several with one name are an array. Values that are not UTF-8 are in Base64, under the
 /// name followed by `_base64`.
-#[derive(Clone, Default, ToSchema)]
-#[schema(value_type = BTreeMap<String, HeaderValues>)]
+#[derive(Clone, Default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(value_type = BTreeMap<String, HeaderValues>))]
 pub struct Headers(pub Vec<Header>);
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(untagged)]
 pub enum HeaderValues {
     One(String),

@@ -5,7 +5,9 @@ use std::fmt;
 use quorate_machine::command;
 use quorate_node::service::settle::Range;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+#[cfg(test)]
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+#[cfg(test)]
 use utoipa::{PartialSchema, ToSchema};
 
 /// Names a lease: `QUEUE/SUBSCRIPTION:POSITION:TOKEN`, as `quorate transact --ack` takes it.
@@ -27,8 +29,10 @@ impl Lease {
     }
 }
 
+#[cfg(test)]
 impl ToSchema for Lease {}
 
+#[cfg(test)]
 impl PartialSchema for Lease {
     fn schema() -> RefOr<Schema> {
         let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some("^.+:[0-9]+:[0-9]+$"));
@@ -58,7 +62,8 @@ impl<'de> Deserialize<'de> for Lease {
 
 /// `ack`: done. `retry`: failed, and counts an attempt. `release`: given back without counting one. `extend`:
 /// still being processed. `park`: set aside for an operator.
-#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     #[default]
@@ -70,7 +75,8 @@ pub enum Outcome {
 }
 
 /// What becomes of one lease.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Settlement {
     pub lease: Lease,

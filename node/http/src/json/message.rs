@@ -6,7 +6,6 @@ use quorate_machine::message;
 use quorate_node::service::reason::Reason;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use super::headers::Headers;
 use super::values::{Time, bytes_in, key_out, text_or_base64, unless_default};
@@ -16,14 +15,15 @@ use crate::problem::{Problem, Result};
 const NESTING_MAX: usize = 128;
 
 /// A message to publish. It has exactly one of `body`, `json` and `body_base64`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewMessage {
     /// The body as text.
     body: Option<String>,
     /// The body as any JSON value. It is stored as written, by default as `application/json`.
     #[serde(default, deserialize_with = "even_null")]
-    #[schema(value_type = Value, required = false)]
+    #[cfg_attr(test, schema(value_type = Value, required = false))]
     json: Option<Box<RawValue>>,
     /// The body as bytes.
     body_base64: Option<String>,
@@ -43,7 +43,7 @@ pub struct NewMessage {
     /// It expires this long after it was due.
     ttl_ms: Option<u64>,
     /// 9 goes first, in a queue with priorities.
-    #[schema(maximum = 127)]
+    #[cfg_attr(test, schema(maximum = 127))]
     priority: Option<u32>,
 }
 
@@ -110,7 +110,8 @@ pub fn decode(stored: Bytes) -> Result<message::Message> {
 }
 
 /// What a publisher gave to a message. It has one of `body` and `body_base64`.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Content {
     /// The body, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -156,7 +157,8 @@ impl From<message::Message> for Content {
 }
 
 /// A stored message.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Message {
     /// Its position in the queue.
     position: u64,

@@ -2,7 +2,6 @@
 
 use quorate_machine::command::{self, Settings};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::headers::Headers;
 use super::values::{Start, unless_default};
@@ -11,7 +10,8 @@ use super::values::{Start, unless_default};
 macro_rules! choice {
     ($(#[$doc:meta])* $name:ident { $($(#[$attr:meta])* $variant:ident),* }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+        #[derive(Clone, Copy, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
         #[serde(rename_all = "kebab-case")]
         pub enum $name { $($(#[$attr])* $variant),* }
 
@@ -47,7 +47,8 @@ choice! {
 }
 
 /// Messages that match everything that is given.
-#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Filter {
     /// A subject pattern: `*` matches one token, and a final `>` one or more.
@@ -57,7 +58,8 @@ pub struct Filter {
 }
 
 /// For each event, the queue that gets a copy.
-#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Forward {
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -71,7 +73,8 @@ pub struct Forward {
 }
 
 /// When messages are removed from disk. 0 means no such bound.
-#[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Retain {
     /// Keeps every message until all subscriptions are done with it, even beyond the bounds.
@@ -90,7 +93,8 @@ pub type Delivery = (Settings, Option<command::Filter>, command::Forward);
 macro_rules! with_delivery {
     ($(#[$doc:meta])* struct $name:ident { $($own:tt)* }) => {
         $(#[$doc])*
-        #[derive(Default, Serialize, Deserialize, ToSchema)]
+        #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
         #[serde(deny_unknown_fields)]
         pub struct $name {
             $($own)*

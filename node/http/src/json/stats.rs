@@ -3,10 +3,10 @@
 use quorate_machine::read::Stat;
 use quorate_node::service::rates::Rates;
 use serde::Serialize;
-use utoipa::ToSchema;
 
 /// The backlog and the throughput of one or more subscriptions. Counts are exact.
-#[derive(Clone, Copy, Default, Serialize, ToSchema)]
+#[derive(Clone, Copy, Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Stats {
     /// Messages that are not done: the sum of the next five.
     pub length: u64,

@@ -10,13 +10,13 @@ use jiff::Timestamp;
 use quorate_machine::command::{self, StartKind};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use utoipa::ToSchema;
 
 use crate::problem::{Problem, Result};
 
 /// A time in RFC 3339, such as `2026-12-24T18:00:00.000Z`.
-#[derive(Clone, Copy, ToSchema)]
-#[schema(value_type = String, format = DateTime)]
+#[derive(Clone, Copy)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(value_type = String, format = DateTime))]
 pub struct Time(pub u64);
 
 impl Time {
@@ -50,8 +50,9 @@ impl<'de> Deserialize<'de> for Time {
 }
 
 /// `earliest`, `latest`, a position, or a time in RFC 3339.
-#[derive(Clone, Copy, Default, ToSchema)]
-#[schema(value_type = String, examples("earliest", "latest", "1"))]
+#[derive(Clone, Copy, Default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(value_type = String, examples("earliest", "latest", "1")))]
 pub struct Start(pub command::Start);
 
 impl Start {

@@ -12,10 +12,7 @@ use quorate_terms::pattern::check_subject;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::publish::{Published, Raw, to_queue};
 use crate::extract::conditions::{IdempotencyKey, single, single_text};
 use crate::extract::{Caller, MessagesBody, Path, parse_json, raw_message};
@@ -24,13 +21,13 @@ use crate::json::headers::HEADERS_PARSED_MAX;
 use crate::json::message::json_body;
 use crate::json::values::from_base64;
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(publish_events))
-}
+pub const ROUTES: &[Route] = routes![publish_events];
 
 /// An event in the JSON format. It may have more attributes, and `data` or `data_base64`.
-#[derive(ToSchema)]
+#[cfg(test)]
+#[derive(utoipa::ToSchema)]
 #[expect(dead_code, reason = "only its description is used")]
 struct CloudEvent {
     #[schema(pattern = "^1\\.0$")]
@@ -57,12 +54,12 @@ struct Batched<'a>(
 ///
 /// An event's `source` and `id` become the message's id, its `type` the subject, and its `partitionkey` the
 /// key.
-#[utoipa::path(post, path = "/v1/queues/{queue}/events", tag = "messages", params(IdempotencyKey),
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/events", tag = "messages", params(IdempotencyKey),
     request_body(content(
         (CloudEvent = "application/cloudevents+json"),
         (Vec<CloudEvent> = "application/cloudevents-batch+json"),
         (Raw = "*/*"))),
-    responses((status = CREATED, description = "Stored.", body = Published)))]
+    responses((status = CREATED, description = "Stored.", body = Published))))]
 async fn publish_events(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
     raw_message::reject_headers(&body.headers)?;
     let messages = match body.media_type().as_str() {

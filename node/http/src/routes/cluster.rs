@@ -7,24 +7,17 @@ use quorate_machine::command::Recorded;
 use quorate_node::service::cluster::NodeStatus;
 use quorate_raft::{ReplicaStatus, hex};
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::values::{Time, kebab_case, unless_default};
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(cluster_status))
-        .routes(routes!(transfer_leader))
-        .routes(routes!(drain, remove_member))
-        .routes(routes!(audit_log))
-}
+pub const ROUTES: &[Route] = routes![cluster_status, transfer_leader, drain, remove_member, audit_log];
 
 /// What a member reports about itself.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MemberReport {
     /// `leader`, `follower`, `learner` or `candidate`.
     role: String,
@@ -43,7 +36,8 @@ struct MemberReport {
     clock_ahead_ms: i64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Member {
     id: u64,
     name: String,
@@ -54,7 +48,8 @@ struct Member {
     report: Option<MemberReport>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Cluster {
     id: String,
     /// The member that answered.
@@ -90,8 +85,8 @@ fn member(NodeStatus { id, name, client_addr, voter, clock_ahead_ms, replicas }:
 /// Show the cluster's members
 ///
 /// Works without a leader.
-#[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
-    responses((status = OK, description = "The status.", body = Cluster)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/cluster", tag = "cluster",
+    responses((status = OK, description = "The status.", body = Cluster))))]
 async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
     let (service, context) = (caller.service(), &caller.context);
     let members: Vec<Member> = service.accounts(context).await?.into_iter().map(member).collect();
@@ -108,7 +103,8 @@ async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
     }))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Transfer {
     /// The member that is to lead. Default: the best candidate.
@@ -116,19 +112,21 @@ struct Transfer {
     to: String,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct NewLeader {
     leader: String,
 }
 
 /// Transfer the leadership
-#[utoipa::path(post, path = "/v1/cluster/leader", tag = "cluster", request_body = Option<Transfer>,
-    responses((status = OK, description = "The member leads.", body = NewLeader)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leader", tag = "cluster", request_body = Option<Transfer>,
+    responses((status = OK, description = "The member leads.", body = NewLeader))))]
 async fn transfer_leader(caller: Caller, JsonBody(given): JsonBody<Transfer>) -> Result<Json<NewLeader>> {
     Ok(Json(NewLeader { leader: caller.service().transfer_leader(&caller.context, &given.to, "").await? }))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Drain {
     /// A drained member hands over the leadership and is not ready, until it restarts.
@@ -136,8 +134,8 @@ struct Drain {
 }
 
 /// Drain a member, or end that
-#[utoipa::path(patch, path = "/v1/cluster/members/{member}", tag = "cluster", request_body = Drain,
-    responses((status = NO_CONTENT, description = "Done.")))]
+#[cfg_attr(test, utoipa::path(patch, path = "/v1/cluster/members/{member}", tag = "cluster", request_body = Drain,
+    responses((status = NO_CONTENT, description = "Done."))))]
 async fn drain(
     caller: Caller,
     Path(name): Path<String>,
@@ -148,30 +146,32 @@ async fn drain(
 }
 
 /// Remove a member
-#[utoipa::path(delete, path = "/v1/cluster/members/{member}", tag = "cluster",
-    responses((status = NO_CONTENT, description = "Removed.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/cluster/members/{member}", tag = "cluster",
+    responses((status = NO_CONTENT, description = "Removed."))))]
 async fn remove_member(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().remove_member(&caller.context, name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct AuditQuery {
     /// Only records from this time on (RFC 3339).
-    #[param(value_type = Option<String>, format = DateTime)]
+    #[cfg_attr(test, param(value_type = Option<String>, format = DateTime))]
     since: Option<Time>,
     /// Only this user's actions.
     user: Option<String>,
     /// The `next` of the previous page.
     from: Option<u64>,
     /// Default: 1000.
-    #[param(minimum = 1, maximum = 1000)]
+    #[cfg_attr(test, param(minimum = 1, maximum = 1000))]
     limit: Option<u32>,
 }
 
 /// An administrative action. Texts that do not apply are empty.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct AuditRecord {
     number: u64,
     at: Time,
@@ -187,7 +187,8 @@ struct AuditRecord {
     done: bool,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct AuditLog {
     records: Vec<AuditRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -195,8 +196,8 @@ struct AuditLog {
 }
 
 /// Read the audit log
-#[utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery),
-    responses((status = OK, description = "Oldest first.", body = AuditLog)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery),
+    responses((status = OK, description = "Oldest first.", body = AuditLog))))]
 async fn audit_log(caller: Caller, Query(query): Query<AuditQuery>) -> Result<Response> {
     let (since_ms, user) = (query.since.map_or(0, |time| time.0), query.user.unwrap_or_default());
     let (from, limit) = (query.from.unwrap_or(0), query.limit.unwrap_or(0));

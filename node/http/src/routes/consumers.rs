@@ -4,26 +4,20 @@ use axum::response::Response;
 use quorate_machine::read::{ConsumerInfo, ProducerInfo, QueueSummary};
 use quorate_node::service::error::QueryError;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::Source;
 use crate::extract::{After, Caller, Path, Query};
 use crate::json::values::Time;
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_consumers))
-        .routes(routes!(subscription_consumers))
-        .routes(routes!(list_producers))
-}
+pub const ROUTES: &[Route] = routes![list_consumers, subscription_consumers, list_producers];
 
 /// A page ends with the queue that reaches this many consumers.
 const CONSUMERS_PER_PAGE: u32 = 500;
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Consumer {
     queue: String,
     subscription: String,
@@ -38,7 +32,8 @@ struct Consumer {
     credit: u32,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Consumers {
     consumers: Vec<Consumer>,
     /// If there may be more, the queue to pass as `after`.
@@ -61,8 +56,8 @@ async fn of(caller: &Caller, queue: &str, subscription: &str) -> Result<Vec<Cons
 }
 
 /// List a namespace's consumers
-#[utoipa::path(get, path = "/v1/consumers", tag = "subscriptions", params(After),
-    responses((status = OK, description = "By queue.", body = Consumers)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/consumers", tag = "subscriptions", params(After),
+    responses((status = OK, description = "By queue.", body = Consumers))))]
 async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (mut sources, mut count, mut next) = (Vec::new(), 0, None);
     let add = |QueueSummary { name, subs }| {
@@ -85,13 +80,14 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
 }
 
 /// List a subscription's consumers
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/consumers", tag = "subscriptions",
-    responses((status = OK, description = "In the order in which they attached.", body = Consumers)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/consumers", tag = "subscriptions",
+    responses((status = OK, description = "In the order in which they attached.", body = Consumers))))]
 async fn subscription_consumers(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
     caller.large(&Consumers { consumers: of(&caller, &queue, &subscription).await?, next: None })
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Producer {
     name: String,
     /// How often the session was opened.
@@ -103,7 +99,8 @@ struct Producer {
     ttl_ms: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Producers {
     producers: Vec<Producer>,
     /// Whether there are more after the last one.
@@ -111,8 +108,8 @@ struct Producers {
 }
 
 /// List a namespace's producer sessions
-#[utoipa::path(get, path = "/v1/producers", tag = "messages", params(After),
-    responses((status = OK, description = "Sorted by name.", body = Producers)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/producers", tag = "messages", params(After),
+    responses((status = OK, description = "Sorted by name.", body = Producers))))]
 async fn list_producers(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let ((found, more), _) =
         caller.service().producers(&caller.context, &after.unwrap_or_default(), 0).await?;

@@ -6,22 +6,16 @@ use axum::response::Response;
 use quorate_machine::command::{self, Label};
 use quorate_machine::read::Bindings as Which;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::{After, Caller, Path, Query};
 use crate::json::values::unless_default;
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_exchanges))
-        .routes(routes!(list_bindings))
-        .routes(routes!(get_queue_options))
-}
+pub const ROUTES: &[Route] = routes![list_exchanges, list_bindings, get_queue_options];
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Exchange {
     name: String,
     /// `direct`, `fanout`, `topic` or `headers`.
@@ -34,14 +28,16 @@ struct Exchange {
     labels: BTreeMap<String, String>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Exchanges {
     exchanges: Vec<Exchange>,
     /// Whether there may be more after the last one.
     more: bool,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Binding {
     source: String,
     target: String,
@@ -54,14 +50,16 @@ struct Binding {
     match_any: bool,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Bindings {
     bindings: Vec<Binding>,
     /// Whether there may be more, which `quorate exchange show` lists.
     more: bool,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct QueueOptions {
     labels: BTreeMap<String, String>,
     /// Whether the queue is deleted when its last consumer leaves.
@@ -93,8 +91,8 @@ async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
 }
 
 /// List exchanges
-#[utoipa::path(get, path = "/v1/exchanges", tag = "queues", params(After),
-    responses((status = OK, description = "Sorted by name.", body = Exchanges)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/exchanges", tag = "queues", params(After),
+    responses((status = OK, description = "Sorted by name.", body = Exchanges))))]
 async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (found, more) = caller.service().exchanges(&caller.context, after.unwrap_or_default()).await?;
     let shown = |(name, one): (String, command::Exchange)| Exchange {
@@ -109,15 +107,15 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
 }
 
 /// List the bindings of an exchange
-#[utoipa::path(get, path = "/v1/exchanges/{exchange}/bindings", tag = "queues",
-    responses((status = OK, description = "Up to 1,024 bindings.", body = Bindings)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/exchanges/{exchange}/bindings", tag = "queues",
+    responses((status = OK, description = "Up to 1,024 bindings.", body = Bindings))))]
 async fn list_bindings(caller: Caller, Path(exchange): Path<String>) -> Result<Response> {
     caller.large(&bindings(&caller, Which::From(&exchange)).await?)
 }
 
 /// Get the options and bindings of a queue
-#[utoipa::path(get, path = "/v1/queues/{queue}/options", tag = "queues",
-    responses((status = OK, description = "The options.", body = QueueOptions)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/options", tag = "queues",
+    responses((status = OK, description = "The options.", body = QueueOptions))))]
 async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<Response> {
     let options = caller.service().declared_queue(&caller.context, &queue).await?.0.options;
     let (dead_letter_exchange, key) = options.dead_letter.map(|to| (to.exchange, to.routing_key)).unzip();

@@ -3,18 +3,14 @@
 use axum::response::Response;
 use quorate_machine::read::Obstacle as Found;
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path};
 use crate::json::values::{Time, key_out, unless_default};
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(explain))
-}
+pub const ROUTES: &[Route] = routes![explain];
 
 /// - `paused`: the subscription is paused.
 /// - `no_consumer`: no consumer is attached.
@@ -32,7 +28,8 @@ pub fn routes() -> Routes {
 /// - `failed`: `count` messages wait for a retry.
 /// - `parked`: `count` messages are parked, and nothing waits for them.
 /// - `leased`: consumers hold `count` messages, among them the one at `position`.
-#[derive(Clone, Copy, Default, Serialize, ToSchema)]
+#[derive(Clone, Copy, Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum ObstacleKind {
     Paused,
@@ -54,7 +51,8 @@ enum ObstacleKind {
     Leased,
 }
 
-#[derive(Default, Serialize, ToSchema)]
+#[derive(Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Obstacle {
     kind: ObstacleKind,
     count: u64,
@@ -72,7 +70,8 @@ struct Obstacle {
     until: Option<Time>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Explanation {
     /// The most serious first. None: messages are being delivered.
     obstacles: Vec<Obstacle>,
@@ -127,8 +126,8 @@ fn obstacle(found: Found) -> Obstacle {
 }
 
 /// Explain why a subscription is not delivering
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
-    responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/explain", tag = "subscriptions",
+    responses((status = OK, description = "Up to 100 keys and consumers are examined.", body = Explanation))))]
 async fn explain(caller: Caller, Path((queue, subscription)): Source) -> Result<Response> {
     let (found, _) = caller.service().explain(&caller.context, &queue, &subscription).await?;
     caller.large(&Explanation { obstacles: found.into_iter().map(obstacle).collect() })

@@ -10,22 +10,19 @@ use quorate_machine::reply::Transacted;
 use quorate_node::service::reason::Reason;
 use quorate_node::service::transactions::Transaction;
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::publish::Raw;
 use crate::extract::conditions::{IdempotencyKey, etag, idempotency, if_match, replayed, single_text};
 use crate::extract::{Caller, Path, Query, RawBody};
 use crate::json::values::{Time, text_or_base64};
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(list_keys)).routes(routes!(get_key, put_key, delete_key))
-}
+pub const ROUTES: &[Route] = routes![list_keys, get_key, put_key, delete_key];
 
 /// A key with its value. It has one of `value` and `value_base64`.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Entry {
     key: String,
     /// Grows with every write. It is also the ETag.
@@ -43,19 +40,21 @@ fn shown(KvEntry { key, version, value, expires_ms }: KvEntry) -> Entry {
     Entry { key, version, value, value_base64, expires_at: Time::unless_zero(expires_ms) }
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct KeysQuery {
     /// Only keys that begin with this.
     prefix: Option<String>,
     /// Only keys after this one.
     after: Option<String>,
     /// Default: 1000.
-    #[param(minimum = 1, maximum = 1000)]
+    #[cfg_attr(test, param(minimum = 1, maximum = 1000))]
     limit: Option<u32>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Entries {
     entries: Vec<Entry>,
     /// Whether there may be more after the last one.
@@ -63,8 +62,8 @@ struct Entries {
 }
 
 /// List keys
-#[utoipa::path(get, path = "/v1/kv", tag = "kv", params(KeysQuery),
-    responses((status = OK, description = "Sorted by key.", body = Entries)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/kv", tag = "kv", params(KeysQuery),
+    responses((status = OK, description = "Sorted by key.", body = Entries))))]
 async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Response> {
     let (prefix, after) = (query.prefix.unwrap_or_default(), query.after.unwrap_or_default());
     let page = caller.service().list_keys(&caller.context, &prefix, &after, query.limit.unwrap_or(0));
@@ -72,21 +71,22 @@ async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Res
     caller.large(&Entries { entries: found.into_iter().map(shown).collect(), more })
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct Watch {
     /// Waits until the key's version is not this one; 0 waits for it to exist.
     version: Option<u64>,
     /// How long to wait. Afterwards the key is returned as it is.
-    #[param(maximum = 60000)]
+    #[cfg_attr(test, param(maximum = 60000))]
     wait_ms: Option<u64>,
 }
 
 /// Get a key, or wait for it to change
 ///
 /// The key may contain slashes. If it does not exist, the reason is `UNKNOWN_KEY`.
-#[utoipa::path(get, path = "/v1/kv/{*key}", tag = "kv", params(Watch),
-    responses((status = OK, description = "The key.", body = Entry)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/kv/{*key}", tag = "kv", params(Watch),
+    responses((status = OK, description = "The key.", body = Entry))))]
 async fn get_key(
     caller: Caller,
     Path(key): Path<String>,
@@ -99,7 +99,8 @@ async fn get_key(
     Ok((etag(found.version), caller.large(&shown(found))?))
 }
 
-#[derive(IntoParams)]
+#[cfg(test)]
+#[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
 struct Conditions {
@@ -111,14 +112,16 @@ struct Conditions {
     absent: Option<String>,
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct Lifetime {
     /// The key is deleted after this time.
     ttl_ms: Option<u64>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Written {
     /// The key's new version.
     version: u64,
@@ -127,9 +130,9 @@ struct Written {
 /// Write a key
 ///
 /// The request's body, of at most 64 KiB, becomes the value.
-#[utoipa::path(put, path = "/v1/kv/{*key}", tag = "kv", params(Lifetime, Conditions, IdempotencyKey),
+#[cfg_attr(test, utoipa::path(put, path = "/v1/kv/{*key}", tag = "kv", params(Lifetime, Conditions, IdempotencyKey),
     request_body(content = Raw, content_type = "*/*"),
-    responses((status = OK, description = "Written.", body = Written)))]
+    responses((status = OK, description = "Written.", body = Written))))]
 async fn put_key(
     caller: Caller,
     Path(key): Path<String>,
@@ -143,8 +146,8 @@ async fn put_key(
 }
 
 /// Delete a key
-#[utoipa::path(delete, path = "/v1/kv/{*key}", tag = "kv", params(Conditions, IdempotencyKey),
-    responses((status = NO_CONTENT, description = "There is no such key now.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/kv/{*key}", tag = "kv", params(Conditions, IdempotencyKey),
+    responses((status = NO_CONTENT, description = "There is no such key now."))))]
 async fn delete_key(
     caller: Caller,
     Path(key): Path<String>,

@@ -10,10 +10,7 @@ use quorate_machine::reply::Refusal;
 use quorate_node::service::error::QueryError;
 use quorate_node::service::search::Search;
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::publish::Raw;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
@@ -22,16 +19,12 @@ use crate::json::message::{Message, decode, shorten};
 use crate::json::respond;
 use crate::json::values::{Start, Time, bytes_in, kebab_case, unless_default};
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(search))
-        .routes(routes!(show_message, reschedule, cancel))
-        .routes(routes!(download_body))
-        .routes(routes!(trace))
-}
+pub const ROUTES: &[Route] = routes![search, show_message, reschedule, cancel, download_body, trace];
 
-#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum State {
     Ready,
@@ -43,7 +36,8 @@ enum State {
 }
 
 /// `open` is every state but `done`.
-#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum States {
     #[default]
@@ -73,7 +67,8 @@ impl States {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Failure {
     at: Time,
     attempt: u32,
@@ -81,7 +76,8 @@ struct Failure {
 }
 
 /// Where a message stands in one subscription.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Progress {
     subscription: String,
     state: State,
@@ -127,7 +123,8 @@ fn progress(search: &Search, peeked: Peeked) -> Progress {
 }
 
 /// A message whose body may be cut short.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Excerpt {
     #[serde(flatten)]
     message: Message,
@@ -142,16 +139,17 @@ fn excerpt((position, published_at_ms): (u64, u64), message: message::Message, b
     Excerpt { message: Message::new(position, published_at_ms, message), body_bytes, truncated }
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct SearchQuery {
     /// Default: `open`, which is every state but `done`.
-    #[param(inline)]
+    #[cfg_attr(test, param(inline))]
     state: Option<States>,
     /// From this position on.
     from: Option<u64>,
     /// The most messages. Default: 20.
-    #[param(minimum = 1, maximum = 1000)]
+    #[cfg_attr(test, param(minimum = 1, maximum = 1000))]
     count: Option<u32>,
     /// Only messages of this key.
     key: Option<String>,
@@ -166,7 +164,8 @@ struct SearchQuery {
     max_body_bytes: Option<usize>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct FoundMessage {
     #[serde(flatten)]
     message: Excerpt,
@@ -174,7 +173,8 @@ struct FoundMessage {
     progress: Progress,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct FoundMessages {
     /// By position.
     messages: Vec<FoundMessage>,
@@ -187,8 +187,8 @@ struct FoundMessages {
 /// Search a subscription's messages
 ///
 /// Leases nothing.
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/messages", tag = "messages",
-    params(SearchQuery), responses((status = OK, description = "A page.", body = FoundMessages)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/messages", tag = "messages",
+    params(SearchQuery), responses((status = OK, description = "A page.", body = FoundMessages))))]
 async fn search(
     caller: Caller,
     Path((queue, subscription)): Source,
@@ -227,14 +227,16 @@ async fn stored(caller: &Caller, queue: &str, position: u64) -> Result<read::Sto
     .ok_or_else(|| Refusal::UnknownMessage(position).into())
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct BodyLimit {
     /// Cuts the body to this size.
     max_body_bytes: Option<usize>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MessageDetail {
     #[serde(flatten)]
     message: Excerpt,
@@ -243,8 +245,8 @@ struct MessageDetail {
 }
 
 /// Show a message
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", params(BodyLimit),
-    responses((status = OK, description = "The message.", body = MessageDetail)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", params(BodyLimit),
+    responses((status = OK, description = "The message.", body = MessageDetail))))]
 async fn show_message(
     caller: Caller,
     Path((queue, position)): Place,
@@ -266,8 +268,8 @@ async fn show_message(
 }
 
 /// Download a message's body
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/body", tag = "messages",
-    responses((status = OK, description = "The bytes.", body = Raw, content_type = "application/octet-stream")))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/body", tag = "messages",
+    responses((status = OK, description = "The bytes.", body = Raw, content_type = "application/octet-stream"))))]
 async fn download_body(caller: Caller, Path((queue, position)): Place) -> Result<impl IntoResponse> {
     let body = decode(stored(&caller, &queue, position).await?.message)?.body;
     // Never the publisher's content type, which could make a browser run the body.
@@ -277,7 +279,8 @@ async fn download_body(caller: Caller, Path((queue, position)): Place) -> Result
     ))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewTime {
     /// A time in the past makes the message due at once.
@@ -285,15 +288,15 @@ struct NewTime {
 }
 
 /// Reschedule a delayed message
-#[utoipa::path(patch, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", request_body = NewTime,
-    responses((status = NO_CONTENT, description = "Rescheduled in every subscription.")))]
+#[cfg_attr(test, utoipa::path(patch, path = "/v1/queues/{queue}/messages/{position}", tag = "messages", request_body = NewTime,
+    responses((status = NO_CONTENT, description = "Rescheduled in every subscription."))))]
 async fn reschedule(caller: Caller, place: Place, JsonBody(given): JsonBody<NewTime>) -> Result<StatusCode> {
     set_due(caller, place, given.deliver_at.0).await
 }
 
 /// Cancel a delayed message
-#[utoipa::path(delete, path = "/v1/queues/{queue}/messages/{position}", tag = "messages",
-    responses((status = NO_CONTENT, description = "Cancelled in every subscription.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}/messages/{position}", tag = "messages",
+    responses((status = NO_CONTENT, description = "Cancelled in every subscription."))))]
 async fn cancel(caller: Caller, place: Place) -> Result<StatusCode> {
     set_due(caller, place, 0).await
 }
@@ -304,15 +307,17 @@ async fn set_due(caller: Caller, Path((queue, position)): Place, deliver_at_ms: 
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct TraceQuery {
     /// The `next` of the previous page.
     from: Option<u64>,
 }
 
 /// Something that happened to a message. Texts that do not apply are empty.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MessageEvent {
     at: Time,
     /// Such as `published`, `leased`, `failed` or `acknowledged`.
@@ -325,7 +330,8 @@ struct MessageEvent {
     reason: String,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MessageTrace {
     events: Vec<MessageEvent>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -335,8 +341,8 @@ struct MessageTrace {
 /// Show what happened to a message
 ///
 /// Requires the queue's `trace_bytes`.
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/trace", tag = "messages", params(TraceQuery),
-    responses((status = OK, description = "Oldest first.", body = MessageTrace)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages/{position}/trace", tag = "messages", params(TraceQuery),
+    responses((status = OK, description = "Oldest first.", body = MessageTrace))))]
 async fn trace(
     caller: Caller,
     Path((queue, position)): Place,

@@ -22,43 +22,36 @@ mod users;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use utoipa::OpenApi as _;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-use crate::Node;
-use crate::openapi::{Base, DOCUMENT};
+use crate::openapi::DOCUMENT;
+use crate::route::{Route, routes};
 
-type Routes = OpenApiRouter<Node>;
-
-pub fn all() -> Routes {
-    let parts = [
-        cloudevents::routes(),
-        cluster::routes(),
-        consumers::routes(),
-        exchanges::routes(),
-        explain::routes(),
-        kv::routes(),
-        messages::routes(),
-        namespaces::routes(),
-        overview::routes(),
-        parked::routes(),
-        publish::routes(),
-        queues::routes(),
-        read::routes(),
-        receive::routes(),
-        schedules::routes(),
-        session::routes(),
-        subscriptions::routes(),
-        transact::routes(),
-        users::routes(),
-    ];
-    parts.into_iter().fold(Routes::with_openapi(Base::openapi()).routes(routes!(openapi)), Routes::merge)
-}
+pub const ALL: &[&[Route]] = &[
+    routes![openapi],
+    cloudevents::ROUTES,
+    cluster::ROUTES,
+    consumers::ROUTES,
+    exchanges::ROUTES,
+    explain::ROUTES,
+    kv::ROUTES,
+    messages::ROUTES,
+    namespaces::ROUTES,
+    overview::ROUTES,
+    parked::ROUTES,
+    publish::ROUTES,
+    queues::ROUTES,
+    read::ROUTES,
+    receive::ROUTES,
+    schedules::ROUTES,
+    session::ROUTES,
+    subscriptions::ROUTES,
+    transact::ROUTES,
+    users::ROUTES,
+];
 
 /// Get this description
-#[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", security(()),
-    responses((status = OK, description = "OpenAPI 3.1.", body = Object)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", security(()),
+    responses((status = OK, description = "OpenAPI 3.1.", body = Object))))]
 async fn openapi() -> impl IntoResponse {
-    ([(CONTENT_TYPE, "application/json")], DOCUMENT.as_str())
+    ([(CONTENT_TYPE, "application/json")], DOCUMENT)
 }

@@ -5,20 +5,17 @@ use axum::response::Response;
 use quorate_machine::command;
 use quorate_machine::read::NamespaceInfo;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::conditions::{IfMatch, if_match};
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(list_namespaces)).routes(routes!(put_namespace, delete_namespace))
-}
+pub const ROUTES: &[Route] = routes![list_namespaces, put_namespace, delete_namespace];
 
 /// 0 means no quota.
-#[derive(Default, Serialize, Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 struct Quotas {
     queues: u64,
@@ -30,7 +27,8 @@ struct Quotas {
 }
 
 /// A namespace and what it holds.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Namespace {
     name: String,
     /// Grows with every change of the quotas.
@@ -45,7 +43,8 @@ struct Namespace {
     bytes: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Namespaces {
     namespaces: Vec<Namespace>,
     /// Whether there are more after the last one.
@@ -61,17 +60,17 @@ fn shown(info: NamespaceInfo) -> Namespace {
 }
 
 /// List namespaces
-#[utoipa::path(get, path = "/v1/namespaces", tag = "namespaces", params(After),
-    responses((status = OK, description = "Those in which the user has a permission.", body = Namespaces)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/namespaces", tag = "namespaces", params(After),
+    responses((status = OK, description = "Those in which the user has a permission.", body = Namespaces))))]
 async fn list_namespaces(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (found, more) = caller.service().namespaces(&caller.context, &after.unwrap_or_default(), 0).await?;
     caller.large(&Namespaces { namespaces: found.into_iter().map(shown).collect(), more })
 }
 
 /// Create a namespace, or with `If-Match` replace its quotas
-#[utoipa::path(put, path = "/v1/namespaces/{name}", tag = "namespaces", params(IfMatch),
+#[cfg_attr(test, utoipa::path(put, path = "/v1/namespaces/{name}", tag = "namespaces", params(IfMatch),
     request_body = Option<Quotas>,
-    responses((status = CREATED, description = "Created."), (status = NO_CONTENT, description = "Updated.")))]
+    responses((status = CREATED, description = "Created."), (status = NO_CONTENT, description = "Updated."))))]
 async fn put_namespace(
     caller: Caller,
     Path(name): Path<String>,
@@ -90,8 +89,8 @@ async fn put_namespace(
 }
 
 /// Delete an empty namespace
-#[utoipa::path(delete, path = "/v1/namespaces/{name}", tag = "namespaces",
-    responses((status = NO_CONTENT, description = "Deleted.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/namespaces/{name}", tag = "namespaces",
+    responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_namespace(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().delete_namespace(&caller.context, &name).await?;
     Ok(StatusCode::NO_CONTENT)

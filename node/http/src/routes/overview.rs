@@ -8,24 +8,16 @@ use quorate_machine::read::{QueueSummary, SubSummary};
 use quorate_machine::reply::Refusal;
 use quorate_node::service::rates::{self, CurrentRates};
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::Source;
 use crate::extract::{Caller, Path, Query};
 use crate::json::settings::Order;
 use crate::json::stats::{Stats, rounded};
 use crate::json::values::Time;
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_queues))
-        .routes(routes!(overview))
-        .routes(routes!(namespace_rates))
-        .routes(routes!(subscription_rates))
-}
+pub const ROUTES: &[Route] = routes![list_queues, overview, namespace_rates, subscription_rates];
 
 const QUEUES_DEFAULT: usize = 1000;
 const QUEUES_MAX: usize = 10_000;
@@ -34,7 +26,8 @@ const ATTENTION_MAX: usize = 50;
 const UNCONSUMED_AFTER_MS: u64 = 10_000;
 const STALLED_AFTER_MS: u64 = 60_000;
 
-#[derive(Clone, Copy, Default, PartialEq, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Sort {
     #[default]
@@ -67,23 +60,25 @@ impl Sort {
     }
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct Listing {
     /// Only queues whose names contain this text, in any case.
     contains: Option<String>,
     /// By name, or by a statistic with the largest first.
-    #[param(inline)]
+    #[cfg_attr(test, param(inline))]
     sort: Option<Sort>,
     /// Only queues whose names come after this one.
     after: Option<String>,
     /// Default: 1000.
-    #[param(minimum = 1, maximum = 10000)]
+    #[cfg_attr(test, param(minimum = 1, maximum = 10000))]
     limit: Option<usize>,
 }
 
 /// A queue with the sums over its subscriptions.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct QueueRow {
     name: String,
     /// The order of its subscription `default`, or else of its first.
@@ -95,7 +90,8 @@ struct QueueRow {
     stats: Stats,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Queues {
     queues: Vec<QueueRow>,
     /// Whether more queues match. If they are sorted by name, continue with `after`.
@@ -118,8 +114,8 @@ fn row(rates: &CurrentRates, QueueSummary { name, subs }: QueueSummary) -> Queue
 }
 
 /// List queues with their statistics
-#[utoipa::path(get, path = "/v1/queues", tag = "queues", params(Listing),
-    responses((status = OK, description = "The queues that the user may see.", body = Queues)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues", tag = "queues", params(Listing),
+    responses((status = OK, description = "The queues that the user may see.", body = Queues))))]
 async fn list_queues(caller: Caller, Query(query): Query<Listing>) -> Result<Response> {
     let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(QUEUES_DEFAULT);
     Refusal::unless_at_most("limit", limit, QUEUES_MAX, "")?;
@@ -148,7 +144,8 @@ async fn list_queues(caller: Caller, Query(query): Query<Listing>) -> Result<Res
 
 /// `parked`: it has parked messages. `paused`: it is paused with a backlog. `no_consumer`: nobody takes its
 /// messages. `failing`: messages wait for a retry. `stalled`: it has consumers, but they acknowledge nothing.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Trouble {
     Parked,
@@ -173,7 +170,8 @@ impl Trouble {
 }
 
 /// A subscription that needs attention.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Attention {
     queue: String,
     subscription: String,
@@ -181,7 +179,8 @@ struct Attention {
     stats: Stats,
 }
 
-#[derive(Default, Serialize, ToSchema)]
+#[derive(Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Overview {
     /// How many queues the user may see.
     queues: u64,
@@ -194,8 +193,8 @@ struct Overview {
 }
 
 /// Summarize a namespace
-#[utoipa::path(get, path = "/v1/overview", tag = "queues",
-    responses((status = OK, description = "Totals, and what needs attention.", body = Overview)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/overview", tag = "queues",
+    responses((status = OK, description = "Totals, and what needs attention.", body = Overview))))]
 async fn overview(caller: Caller) -> Result<Json<Overview>> {
     let (rates, mut all) = (caller.service().current_rates(&caller.context), Overview::default());
     let keep_worst = |attention: &mut Vec<Attention>| {
@@ -222,7 +221,8 @@ async fn overview(caller: Caller) -> Result<Json<Overview>> {
     Ok(Json(all))
 }
 
-#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 enum Span {
     #[serde(rename = "10m")]
     Minutes,
@@ -230,15 +230,17 @@ enum Span {
     Hours,
 }
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct HistoryQuery {
     /// `10m` (the default) has a point about every two seconds, and `6h` one per minute.
-    #[param(inline)]
+    #[cfg_attr(test, param(inline))]
     span: Option<Span>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct RatePoint {
     /// The end of the interval.
     at: Time,
@@ -253,22 +255,23 @@ struct RatePoint {
 }
 
 /// The leader keeps the history in memory, so it starts again when the leader changes.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct RateHistory {
     /// Oldest first.
     points: Vec<RatePoint>,
 }
 
 /// Get the history of a namespace's rates
-#[utoipa::path(get, path = "/v1/rates", tag = "queues", params(HistoryQuery),
-    responses((status = OK, description = "Sums over the queues that the user may see.", body = RateHistory)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/rates", tag = "queues", params(HistoryQuery),
+    responses((status = OK, description = "Sums over the queues that the user may see.", body = RateHistory))))]
 async fn namespace_rates(caller: Caller, Query(query): Query<HistoryQuery>) -> Result<Response> {
     history(&caller, None, query.span).await
 }
 
 /// Get the history of a subscription's rates
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/rates", tag = "subscriptions",
-    params(HistoryQuery), responses((status = OK, description = "The history.", body = RateHistory)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/rates", tag = "subscriptions",
+    params(HistoryQuery), responses((status = OK, description = "The history.", body = RateHistory))))]
 async fn subscription_rates(
     caller: Caller,
     Path((queue, subscription)): Source,

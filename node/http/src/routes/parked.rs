@@ -6,28 +6,26 @@ use quorate_machine::command::{Action, Filter, Selector, Unpark};
 use quorate_node::service::parked::Group;
 use quorate_node::service::search::Search;
 use serde::{Deserialize, Deserializer, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
 use crate::json::headers::Headers;
 use crate::json::values::{Time, bytes_in, unless_default};
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(parked_reasons)).routes(routes!(redrive)).routes(routes!(discard))
-}
+pub const ROUTES: &[Route] = routes![parked_reasons, redrive, discard];
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct ReasonsQuery {
     /// From this position on.
     from: Option<u64>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct ParkedReason {
     /// The last failure's reason; empty if none was given.
     reason: String,
@@ -37,7 +35,8 @@ struct ParkedReason {
     last_failed_at: Option<Time>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct ParkedReasons {
     reasons: Vec<ParkedReason>,
     /// Messages that are parked only because their key is. They are not in `reasons`.
@@ -48,8 +47,8 @@ struct ParkedReasons {
 }
 
 /// Count parked messages by reason
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked", tag = "parked",
-    params(ReasonsQuery), responses((status = OK, description = "Sorted by reason.", body = ParkedReasons)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked", tag = "parked",
+    params(ReasonsQuery), responses((status = OK, description = "Sorted by reason.", body = ParkedReasons))))]
 async fn parked_reasons(
     caller: Caller,
     Path((queue, subscription)): Source,
@@ -74,31 +73,32 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<
 }
 
 /// Selects the parked messages that match every condition; all of them if there is none.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct UnparkRequest {
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false)]
+    #[cfg_attr(test, schema(nullable = false))]
     key: Option<String>,
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false)]
+    #[cfg_attr(test, schema(nullable = false))]
     key_base64: Option<String>,
     /// A subject pattern.
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false, min_length = 1)]
+    #[cfg_attr(test, schema(nullable = false, min_length = 1))]
     subject: Option<String>,
     #[serde(default)]
     headers: Headers,
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false, minimum = 1)]
+    #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     from_position: Option<u64>,
     /// Inclusive.
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false, minimum = 1)]
+    #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     to_position: Option<u64>,
     /// The last failure's reason; empty for messages without one.
     #[serde(default, deserialize_with = "not_null")]
-    #[schema(nullable = false)]
+    #[cfg_attr(test, schema(nullable = false))]
     reason: Option<String>,
     /// Spreads the work over time. Not together with `reason`.
     #[serde(default)]
@@ -111,7 +111,8 @@ struct UnparkRequest {
     resume: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Unparked {
     /// How many messages this request affected, or would affect.
     messages: u64,
@@ -126,15 +127,15 @@ struct Unparked {
 /// Make parked messages ready again
 ///
 /// They return to their places in the order, at attempt 1. Redriving a message of a parked key frees the key.
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", tag = "parked",
-    request_body = Option<UnparkRequest>, responses((status = OK, description = "Redriven.", body = Unparked)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/redrive", tag = "parked",
+    request_body = Option<UnparkRequest>, responses((status = OK, description = "Redriven.", body = Unparked))))]
 async fn redrive(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
     unpark(caller, source, body.0, Action::Redrive).await.map(Json)
 }
 
 /// Discard parked messages
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/discard", tag = "parked",
-    request_body = Option<UnparkRequest>, responses((status = OK, description = "Discarded.", body = Unparked)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/parked/discard", tag = "parked",
+    request_body = Option<UnparkRequest>, responses((status = OK, description = "Discarded.", body = Unparked))))]
 async fn discard(caller: Caller, source: Source, body: JsonBody<UnparkRequest>) -> Result<Json<Unparked>> {
     unpark(caller, source, body.0, Action::Discard).await.map(Json)
 }

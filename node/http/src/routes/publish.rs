@@ -10,41 +10,39 @@ use quorate_machine::message::Message;
 use quorate_machine::reply::{Placed, Transacted};
 use quorate_node::service::publish::one_by_one;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::conditions::{IdempotencyKey, idempotency, replayed};
 use crate::extract::raw_message::{self, MessageHeaders};
 use crate::extract::{Caller, MessagesBody, Path, parse_json};
 use crate::json::bounded;
 use crate::json::message::{NewMessage, encode};
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(publish)).routes(routes!(publish_routed))
-}
+pub const ROUTES: &[Route] = routes![publish, publish_routed];
 
 /// A media type, because a raw JSON body may have any keys.
 const BATCH: &str = "application/vnd.quorate.batch+json";
 
 /// Up to 1024 messages that are stored together or not at all.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Batch {
     #[serde(deserialize_with = "bounded::list::<_, _, TRANSACTION_MESSAGES_MAX>")]
-    #[schema(min_items = 1, max_items = 1024)]
+    #[cfg_attr(test, schema(min_items = 1, max_items = 1024))]
     messages: Vec<NewMessage>,
 }
 
 /// Any bytes.
-#[derive(ToSchema)]
+#[cfg(test)]
+#[derive(utoipa::ToSchema)]
 #[schema(value_type = String, format = Binary)]
 #[expect(dead_code, reason = "only its description is used")]
 pub struct Raw(Vec<u8>);
 
 /// A message is on disk on a majority of the nodes.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, utoipa::ToSchema)]
 pub struct Receipt {
     position: u64,
     /// The queue already had a message with this id, at `position`.
@@ -52,7 +50,8 @@ pub struct Receipt {
 }
 
 /// One receipt for a single message, or one for each message of a batch.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(untagged)]
 pub enum Published {
     One(Receipt),
@@ -60,7 +59,8 @@ pub enum Published {
 }
 
 /// Where one of a request's messages was stored.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Placement {
     /// Which message of the request it is, counted from 0.
     index: usize,
@@ -80,7 +80,8 @@ pub fn placements(Placed { queue, positions, .. }: Placed, first: usize) -> impl
     })
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Routed {
     published: Vec<Placement>,
 }
@@ -130,18 +131,18 @@ pub async fn to_queue(
 /// Publish to a queue
 ///
 /// The request's body becomes the message's body, unless its content type is that of a batch.
-#[utoipa::path(post, path = "/v1/queues/{queue}/messages", tag = "messages",
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(IdempotencyKey, MessageHeaders),
     request_body(content((Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
-    responses((status = CREATED, description = "Stored.", body = Published)))]
+    responses((status = CREATED, description = "Stored.", body = Published))))]
 async fn publish(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
     to_queue(&caller, queue, &body.headers, messages(&body)?).await
 }
 
 /// Publish to every queue with a route for a subject
-#[utoipa::path(post, path = "/v1/publish/{subject}", tag = "messages", params(IdempotencyKey, MessageHeaders),
+#[cfg_attr(test, utoipa::path(post, path = "/v1/publish/{subject}", tag = "messages", params(IdempotencyKey, MessageHeaders),
     request_body(content((Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
-    responses((status = CREATED, description = "Stored in all of the queues.", body = Routed)))]
+    responses((status = CREATED, description = "Stored in all of the queues.", body = Routed))))]
 async fn publish_routed(caller: Caller, Path(subject): Path<String>, body: MessagesBody) -> Result<Response> {
     let (mut messages, _) = messages(&body)?;
     for message in &mut messages {

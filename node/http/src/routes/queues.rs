@@ -5,23 +5,20 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use quorate_machine::command::{CreateQueue, UpdateQueue};
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::{self, Subscription};
 use crate::extract::conditions::{IfMatch, etag, if_match};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(show_queue, put_queue, delete_queue)).routes(routes!(purge_queue))
-}
+pub const ROUTES: &[Route] = routes![show_queue, put_queue, delete_queue, purge_queue];
 
 /// A queue with its subscriptions.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Queue {
     name: String,
     created_at: Time,
@@ -51,8 +48,8 @@ async fn shown(caller: &Caller, name: &str) -> Result<Response> {
 }
 
 /// Show a queue
-#[utoipa::path(get, path = "/v1/queues/{queue}", tag = "queues",
-    responses((status = OK, description = "The queue.", body = Queue)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}", tag = "queues",
+    responses((status = OK, description = "The queue.", body = Queue))))]
 async fn show_queue(caller: Caller, Path(name): Path<String>) -> Result<Response> {
     shown(&caller, &name).await
 }
@@ -61,11 +58,11 @@ async fn show_queue(caller: Caller, Path(name): Path<String>) -> Result<Response
 ///
 /// Creating a queue that exists with the same settings does nothing. With `If-Match`, replaces the queue's
 /// own settings; those that are left out return to their defaults.
-#[utoipa::path(put, path = "/v1/queues/{queue}", tag = "queues", params(IfMatch),
+#[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}", tag = "queues", params(IfMatch),
     request_body = Option<QueueSettings>,
     responses(
         (status = CREATED, description = "The queue is new.", body = Queue),
-        (status = OK, description = "The queue existed.", body = Queue)))]
+        (status = OK, description = "The queue existed.", body = Queue))))]
 async fn put_queue(
     caller: Caller,
     Path(name): Path<String>,
@@ -96,16 +93,16 @@ async fn put_queue(
 }
 
 /// Delete a queue and its messages
-#[utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues",
-    responses((status = NO_CONTENT, description = "Deleted.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}", tag = "queues",
+    responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().delete_queue(&caller.context, name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Remove all messages that no consumer holds
-#[utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues",
-    responses((status = NO_CONTENT, description = "Purged.")))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/purge", tag = "queues",
+    responses((status = NO_CONTENT, description = "Purged."))))]
 async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().purge_queue(&caller.context, name).await?;
     Ok(StatusCode::NO_CONTENT)

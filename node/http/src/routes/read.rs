@@ -10,45 +10,44 @@ use quorate_machine::read::{Page, Stored};
 use quorate_machine::reply::Refusal;
 use quorate_node::service::read::Wanted;
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::conditions::single_text;
 use crate::extract::{Caller, Path, Query};
 use crate::json::message::{Message, decode};
 use crate::json::values::Start;
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(read))
-}
+pub const ROUTES: &[Route] = routes![read];
 
 const COUNT_DEFAULT: u64 = 100;
 /// A page of the state machine may be empty, if it skipped many superseded messages.
 const READS_MAX: usize = 128;
 
-#[derive(Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct ReadQuery {
     /// `earliest` (the default), `latest`, a position, or a time in RFC 3339.
-    #[param(value_type = Option<String>)]
+    #[cfg_attr(test, param(value_type = Option<String>))]
     from: Option<Start>,
     /// The most messages. For a page, at most 1000, and 100 by default. For a stream, no limit by default.
-    #[param(minimum = 1)]
+    #[cfg_attr(test, param(minimum = 1))]
     count: Option<u64>,
     /// Streams server-sent events, as `Accept: text/event-stream` does.
     follow: Option<bool>,
 }
 
 /// Positions that are no longer stored, from `from` up to but not including `to`.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Missing {
     from: u64,
     to: u64,
 }
 
-#[derive(Default, Serialize, ToSchema)]
+#[derive(Default, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MessagePage {
     messages: Vec<Message>,
     missing: Vec<Missing>,
@@ -66,9 +65,9 @@ fn shown(stored: Stored) -> Result<Message> {
 ///
 /// Returns stored messages, acknowledged or not. A stream has the events `message` (its id is the position),
 /// `missing`, and a final `problem` if it fails. `Last-Event-ID` resumes it.
-#[utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "messages", params(ReadQuery),
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/messages", tag = "messages", params(ReadQuery),
     responses((status = OK, description = "A page, or a stream.",
-        content((MessagePage = "application/json"), (String = "text/event-stream")))))]
+        content((MessagePage = "application/json"), (String = "text/event-stream"))))))]
 async fn read(
     caller: Caller,
     Path(queue): Path<String>,

@@ -7,33 +7,26 @@ use quorate_machine::reply::LeftHow;
 use quorate_node::service::consume::Delivery as Leased;
 use quorate_node::service::receive::Receive;
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
 use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
 use crate::problem::{Problem, ProblemBody, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(receive))
-        .routes(routes!(receive_from))
-        .routes(routes!(settle))
-        .routes(routes!(settle_in))
-}
+pub const ROUTES: &[Route] = routes![receive, receive_from, settle, settle_in];
 
-#[derive(Default, Deserialize, ToSchema)]
+#[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
 struct ReceiveRequest {
     /// The most messages to return. Default: 1. A response also ends at about 4 MiB.
-    #[schema(maximum = 512)]
+    #[cfg_attr(test, schema(maximum = 512))]
     count: u32,
     /// How long to wait for the first message. Default: not at all.
-    #[schema(maximum = 60000)]
+    #[cfg_attr(test, schema(maximum = 60000))]
     wait_ms: u64,
     /// The length of the leases. Default: the subscription's.
     lease_ms: u64,
@@ -42,7 +35,8 @@ struct ReceiveRequest {
 }
 
 /// A message that is leased to the caller.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Delivery {
     /// Absent if the subscription has `auto_ack`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +51,8 @@ struct Delivery {
     message: Message,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Deliveries {
     /// In the order in which to process them. Empty if none came in time.
     messages: Vec<Delivery>,
@@ -66,8 +61,8 @@ struct Deliveries {
 /// Receive messages
 ///
 /// Leases messages of the subscription `default`. A message that is not settled in time is delivered again.
-#[utoipa::path(post, path = "/v1/queues/{queue}/receive", tag = "messages", request_body = Option<ReceiveRequest>,
-    responses((status = OK, description = "The messages.", body = Deliveries)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/receive", tag = "messages", request_body = Option<ReceiveRequest>,
+    responses((status = OK, description = "The messages.", body = Deliveries))))]
 async fn receive(
     caller: Caller,
     Path(queue): Path<String>,
@@ -77,9 +72,9 @@ async fn receive(
 }
 
 /// Receive messages of a subscription
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/receive", tag = "messages",
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/receive", tag = "messages",
     request_body = Option<ReceiveRequest>,
-    responses((status = OK, description = "The messages.", body = Deliveries)))]
+    responses((status = OK, description = "The messages.", body = Deliveries))))]
 async fn receive_from(
     caller: Caller,
     Path(source): Source,
@@ -101,10 +96,12 @@ async fn receive_from(
 }
 
 /// Up to 512 leases.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Settlements(#[serde(deserialize_with = "bounded::list::<_, _, SETTLE_RANGES_MAX>")] Vec<Settlement>);
 
-#[derive(IntoParams)]
+#[cfg(test)]
+#[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
 struct NeedlessKey {
@@ -114,7 +111,8 @@ struct NeedlessKey {
 }
 
 /// What became of a message that was to be retried or released.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Instead {
     Parked,
@@ -123,7 +121,8 @@ enum Instead {
     Expired,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct SettleResult {
     lease: Lease,
     /// If false, `error` says why.
@@ -135,7 +134,8 @@ struct SettleResult {
     error: Option<ProblemBody>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Settled {
     /// In the order of the request.
     results: Vec<SettleResult>,
@@ -145,16 +145,16 @@ struct Settled {
 ///
 /// Acknowledges, retries, releases, extends or parks messages of the subscription `default`. Each lease
 /// succeeds or fails on its own.
-#[utoipa::path(post, path = "/v1/queues/{queue}/settle", tag = "messages", params(NeedlessKey),
-    request_body = Settlements, responses((status = OK, description = "A result for each lease.", body = Settled)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/settle", tag = "messages", params(NeedlessKey),
+    request_body = Settlements, responses((status = OK, description = "A result for each lease.", body = Settled))))]
 async fn settle(caller: Caller, Path(queue): Path<String>, body: SettingsBody) -> Result<Json<Settled>> {
     settle_in(caller, Path((queue, "default".into())), body).await
 }
 
 /// Settle leases of a subscription
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/settle", tag = "messages",
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/settle", tag = "messages",
     params(NeedlessKey), request_body = Settlements,
-    responses((status = OK, description = "A result for each lease.", body = Settled)))]
+    responses((status = OK, description = "A result for each lease.", body = Settled))))]
 async fn settle_in(
     caller: Caller,
     Path((queue, subscription)): Source,

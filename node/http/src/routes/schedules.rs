@@ -5,24 +5,21 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_node::service::schedules;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::json::message::{Content, NewMessage, decode, encode};
 use crate::json::values::{Time, unless_default};
 use crate::problem::Result;
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(list_schedules)).routes(routes!(put_schedule, delete_schedule))
-}
+pub const ROUTES: &[Route] = routes![list_schedules, put_schedule, delete_schedule];
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewSchedule {
     /// Five fields, or six with the second first.
-    #[schema(examples("0 9 * * MON-FRI"))]
+    #[cfg_attr(test, schema(examples("0 9 * * MON-FRI")))]
     cron: String,
     /// Such as `Europe/Berlin`. Default: UTC.
     #[serde(default)]
@@ -34,7 +31,8 @@ struct NewSchedule {
     skip_missed: bool,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Schedule {
     name: String,
     cron: String,
@@ -53,7 +51,8 @@ struct Schedule {
     problem: Option<String>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Schedules {
     schedules: Vec<Schedule>,
     /// Whether there are more after the last one.
@@ -69,16 +68,16 @@ fn shown(stored: schedules::Schedule) -> Result<Schedule> {
 }
 
 /// List schedules
-#[utoipa::path(get, path = "/v1/schedules", tag = "schedules", params(After),
-    responses((status = OK, description = "Sorted by name.", body = Schedules)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/schedules", tag = "schedules", params(After),
+    responses((status = OK, description = "Sorted by name.", body = Schedules))))]
 async fn list_schedules(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (found, more) = caller.service().schedules(&caller.context, &after.unwrap_or_default()).await?;
     caller.large(&Schedules { schedules: found.into_iter().map(shown).collect::<Result<_>>()?, more })
 }
 
 /// Create or replace a schedule
-#[utoipa::path(put, path = "/v1/schedules/{schedule}", tag = "schedules", request_body = NewSchedule,
-    responses((status = OK, description = "The schedule, with its next time.", body = Schedule)))]
+#[cfg_attr(test, utoipa::path(put, path = "/v1/schedules/{schedule}", tag = "schedules", request_body = NewSchedule,
+    responses((status = OK, description = "The schedule, with its next time.", body = Schedule))))]
 async fn put_schedule(
     caller: Caller,
     Path(name): Path<String>,
@@ -91,8 +90,8 @@ async fn put_schedule(
 }
 
 /// Delete a schedule
-#[utoipa::path(delete, path = "/v1/schedules/{schedule}", tag = "schedules",
-    responses((status = NO_CONTENT, description = "There is no such schedule now.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/schedules/{schedule}", tag = "schedules",
+    responses((status = NO_CONTENT, description = "There is no such schedule now."))))]
 async fn delete_schedule(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().delete_schedule(&caller.context, &name).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -9,17 +9,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_node::service::access::credentials::Credentials;
 use quorate_node::service::access::{Principal, Proof};
 use serde::Serialize;
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::users::{User, issue};
 use crate::extract::{Caller, SESSION_COOKIE};
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(who_am_i, log_in, log_out))
-}
+pub const ROUTES: &[Route] = routes![who_am_i, log_in, log_out];
 
 const LIFETIME_SECONDS: u64 = 12 * 60 * 60;
 /// Names of the tokens that logins create begin with this.
@@ -27,7 +23,8 @@ const TOKEN_PREFIX: &str = "session-";
 /// Browsers drop a larger cookie without notice.
 const COOKIE_BYTES_MAX: usize = 4000;
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Method {
     None,
@@ -36,7 +33,8 @@ enum Method {
     Certificate,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Identity {
     /// Absent while the cluster has no users.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,8 +43,8 @@ struct Identity {
 }
 
 /// Show who the caller is
-#[utoipa::path(get, path = "/v1/session", tag = "users",
-    responses((status = OK, description = "The caller.", body = Identity)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/session", tag = "users",
+    responses((status = OK, description = "The caller.", body = Identity))))]
 async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
     let found = caller.service().who_am_i(&caller.context).await?;
     let authenticated_by = match found.as_ref().map(|(_, proof)| proof) {
@@ -68,8 +66,8 @@ fn cookie(caller: &Caller, value: &str, seconds: u64) -> [(HeaderName, String); 
 ///
 /// Exchanges the request's password or token for a cookie that lasts 12 hours. The cookie counts only in
 /// requests that also have an `X-Requested-With` header.
-#[utoipa::path(post, path = "/v1/session", tag = "users",
-    responses((status = NO_CONTENT, description = "The cookie is set.")))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/session", tag = "users",
+    responses((status = NO_CONTENT, description = "The cookie is set."))))]
 async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
     let token = match (&caller.credentials, caller.context.principal()) {
         (Credentials::Token(token), _) => token.clone(),
@@ -89,8 +87,8 @@ async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
 /// End a browser session
 ///
 /// Clears the cookie, and revokes its token if a login with a password created it.
-#[utoipa::path(delete, path = "/v1/session", tag = "users",
-    responses((status = NO_CONTENT, description = "The cookie is cleared.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/session", tag = "users",
+    responses((status = NO_CONTENT, description = "The cookie is cleared."))))]
 async fn log_out(caller: Caller) -> Result<impl IntoResponse> {
     if let Principal::User(user) = caller.context.principal()
         && user.until_ms != 0

@@ -7,31 +7,31 @@ use quorate_machine::command::{CreateSub, Pause, Seek, UpdateSub};
 use quorate_machine::read::SubInfo;
 use quorate_machine::reply::Refusal;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::conditions::{IfMatch, etag, if_match};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;
 use crate::json::values::{Start, unless_default};
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_subscriptions))
-        .routes(routes!(show_subscription, put_subscription, delete_subscription))
-        .routes(routes!(pause))
-        .routes(routes!(resume))
-        .routes(routes!(seek))
-}
+pub const ROUTES: &[Route] = routes![
+    list_subscriptions,
+    show_subscription,
+    put_subscription,
+    delete_subscription,
+    pause,
+    resume,
+    seek
+];
 
 /// The queue and the subscription in a route.
 pub type Source = Path<(String, String)>;
 
 /// An independent position in a queue, with its own consumers.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Subscription {
     name: String,
     /// Grows with every change of the settings. It is also the ETag.
@@ -52,7 +52,8 @@ pub struct Subscription {
     dropped: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Subscriptions {
     subscriptions: Vec<Subscription>,
 }
@@ -82,15 +83,15 @@ async fn shown(caller: &Caller, queue: &str, name: String) -> Result<Response> {
 }
 
 /// List a queue's subscriptions
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions", tag = "subscriptions",
-    responses((status = OK, description = "Sorted by name.", body = Subscriptions)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions", tag = "subscriptions",
+    responses((status = OK, description = "Sorted by name.", body = Subscriptions))))]
 async fn list_subscriptions(caller: Caller, Path(queue): Path<String>) -> Result<Response> {
     caller.large(&Subscriptions { subscriptions: all(&caller, &queue).await? })
 }
 
 /// Show a subscription
-#[utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
-    responses((status = OK, description = "The subscription.", body = Subscription)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
+    responses((status = OK, description = "The subscription.", body = Subscription))))]
 async fn show_subscription(caller: Caller, Path((queue, name)): Source) -> Result<Response> {
     shown(&caller, &queue, name).await
 }
@@ -99,11 +100,11 @@ async fn show_subscription(caller: Caller, Path((queue, name)): Source) -> Resul
 ///
 /// Creating a subscription that exists with the same settings does nothing. With `If-Match`, replaces its
 /// settings; those that are left out return to their defaults.
-#[utoipa::path(put, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
+#[cfg_attr(test, utoipa::path(put, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
     params(IfMatch), request_body = Option<SubscriptionSettings>,
     responses(
         (status = CREATED, description = "The subscription is new.", body = Subscription),
-        (status = OK, description = "The subscription existed.", body = Subscription)))]
+        (status = OK, description = "The subscription existed.", body = Subscription))))]
 async fn put_subscription(
     caller: Caller,
     Path(source): Source,
@@ -132,23 +133,23 @@ async fn put_subscription(
 }
 
 /// Delete a subscription
-#[utoipa::path(delete, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
-    responses((status = NO_CONTENT, description = "Deleted.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/queues/{queue}/subscriptions/{subscription}", tag = "subscriptions",
+    responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_subscription(caller: Caller, Path((queue, name)): Source) -> Result<StatusCode> {
     caller.service().delete_sub(&caller.context, queue, name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Stop delivering messages
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/pause", tag = "subscriptions",
-    responses((status = NO_CONTENT, description = "Paused. Current leases go on.")))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/pause", tag = "subscriptions",
+    responses((status = NO_CONTENT, description = "Paused. Current leases go on."))))]
 async fn pause(caller: Caller, source: Source) -> Result<StatusCode> {
     set_paused(caller, source, true).await
 }
 
 /// Deliver messages again
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/resume", tag = "subscriptions",
-    responses((status = NO_CONTENT, description = "Resumed.")))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/resume", tag = "subscriptions",
+    responses((status = NO_CONTENT, description = "Resumed."))))]
 async fn resume(caller: Caller, source: Source) -> Result<StatusCode> {
     set_paused(caller, source, false).await
 }
@@ -158,13 +159,15 @@ async fn set_paused(caller: Caller, Path((queue, name)): Source, paused: bool) -
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct SeekRequest {
     to: Start,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Sought {
     /// Where the subscription continues.
     position: u64,
@@ -173,8 +176,8 @@ struct Sought {
 /// Move a subscription to a position or a time
 ///
 /// Its leases are revoked. Earlier messages are done, and later ones are delivered again.
-#[utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/seek", tag = "subscriptions",
-    request_body = SeekRequest, responses((status = OK, description = "Moved.", body = Sought)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/subscriptions/{subscription}/seek", tag = "subscriptions",
+    request_body = SeekRequest, responses((status = OK, description = "Moved.", body = Sought))))]
 async fn seek(
     caller: Caller,
     Path((queue, name)): Source,

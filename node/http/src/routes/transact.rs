@@ -10,10 +10,7 @@ use quorate_machine::command::{
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_node::service::transactions::Transaction;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use super::publish::{Placement, placements};
 use crate::extract::conditions::{IdempotencyKey, idempotency, replayed};
 use crate::extract::{Caller, MessagesBody, parse_json};
@@ -22,13 +19,13 @@ use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{NewMessage, encode};
 use crate::json::values::bytes_in;
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new().routes(routes!(transact))
-}
+pub const ROUTES: &[Route] = routes![transact];
 
 /// The parts are applied in this order. If one fails, nothing happens.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct TransactRequest {
     #[serde(default, deserialize_with = "bounded::list::<_, _, TRANSACTION_PARTS_MAX>")]
@@ -47,7 +44,8 @@ struct TransactRequest {
 
 /// One of: `key` has `version` (0: is absent); `queue` ends at `last_position`; a subscription of `queue` has
 /// fewer than `length_below` messages; `lease` is current.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Precondition {
     key: Option<String>,
@@ -60,7 +58,8 @@ struct Precondition {
 }
 
 /// Cancels a delayed message, named by its `position` or its `id`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Cancel {
     queue: String,
@@ -74,7 +73,8 @@ struct Cancel {
 }
 
 /// Removes a parked message from its subscription.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct TakeParked {
     queue: String,
@@ -83,7 +83,8 @@ struct TakeParked {
     position: u64,
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct PublishTo {
     /// Without it, the message goes to every queue with a route for its subject.
@@ -92,7 +93,8 @@ struct PublishTo {
 }
 
 /// Writes or deletes a key. It has exactly one of `value`, `value_base64` and `delete`.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Put {
     key: String,
@@ -105,7 +107,8 @@ struct Put {
     ttl_ms: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Committed {
     published: Vec<Placement>,
     /// The new version of each key in `put`.
@@ -115,8 +118,8 @@ struct Committed {
 /// Commit a transaction
 ///
 /// Checks preconditions, settles leases, publishes and writes keys atomically.
-#[utoipa::path(post, path = "/v1/transact", tag = "messages", params(IdempotencyKey),
-    request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/transact", tag = "messages", params(IdempotencyKey),
+    request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
 async fn transact(caller: Caller, body: MessagesBody) -> Result<impl IntoResponse> {
     let TransactRequest { require, settle, cancel, take_parked, publish, put } = parse_json(&body.bytes)?;
     let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;

@@ -10,24 +10,18 @@ use quorate_machine::read::UserInfo;
 use quorate_node::service::access::credentials::Secret;
 use quorate_node::service::users::Change;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::routes;
 
-use super::Routes;
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::json::bounded;
 use crate::json::values::Time;
 use crate::problem::{Problem, Result};
+use crate::route::{Route, routes};
 
-pub fn routes() -> Routes {
-    Routes::new()
-        .routes(routes!(list_users))
-        .routes(routes!(show_user, create_user, update_user, delete_user))
-        .routes(routes!(create_token))
-        .routes(routes!(revoke_token))
-}
+pub const ROUTES: &[Route] =
+    routes![list_users, show_user, create_user, update_user, delete_user, create_token, revoke_token];
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Resource {
     #[default]
@@ -36,7 +30,8 @@ enum Resource {
     Key,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 enum Permission {
     Publish,
@@ -63,7 +58,8 @@ const PERMISSIONS: [(Permission, command::Permission); 6] = [
 ];
 
 /// Permissions on what a pattern names. `admin` in the namespace `*` makes a cluster administrator.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Grant {
     /// A namespace, or `*` for all.
@@ -95,14 +91,16 @@ impl Grant {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Token {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<Time>,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct User {
     name: String,
     has_password: bool,
@@ -123,7 +121,8 @@ impl From<UserInfo> for User {
     }
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Users {
     users: Vec<User>,
     /// Whether there are more after the last one.
@@ -131,21 +130,22 @@ struct Users {
 }
 
 /// List users
-#[utoipa::path(get, path = "/v1/users", tag = "users", params(After),
-    responses((status = OK, description = "Sorted by name.", body = Users)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/users", tag = "users", params(After),
+    responses((status = OK, description = "Sorted by name.", body = Users))))]
 async fn list_users(caller: Caller, Query(After { after }): Query<After>) -> Result<Response> {
     let (found, more) = caller.service().users(&caller.context, &after.unwrap_or_default(), 0).await?;
     caller.large(&Users { users: found.into_iter().map(User::from).collect(), more })
 }
 
 /// Show a user
-#[utoipa::path(get, path = "/v1/users/{user}", tag = "users",
-    responses((status = OK, description = "The user.", body = User)))]
+#[cfg_attr(test, utoipa::path(get, path = "/v1/users/{user}", tag = "users",
+    responses((status = OK, description = "The user.", body = User))))]
 async fn show_user(caller: Caller, Path(name): Path<String>) -> Result<Json<User>> {
     Ok(Json(caller.service().show_user(&caller.context, &name).await?.into()))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewUser {
     /// At least 8 bytes. Without one, the user needs a token or a certificate.
@@ -157,8 +157,8 @@ struct NewUser {
 /// Create a user
 ///
 /// The first user has to be a cluster administrator with a password. From then on, requests need credentials.
-#[utoipa::path(put, path = "/v1/users/{user}", tag = "users", request_body = Option<NewUser>,
-    responses((status = CREATED, description = "Created.")))]
+#[cfg_attr(test, utoipa::path(put, path = "/v1/users/{user}", tag = "users", request_body = Option<NewUser>,
+    responses((status = CREATED, description = "Created."))))]
 async fn create_user(
     caller: Caller,
     Path(name): Path<String>,
@@ -169,7 +169,8 @@ async fn create_user(
     Ok(StatusCode::CREATED)
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct UserChange {
     /// Replaces the password; an empty one removes it.
@@ -188,8 +189,8 @@ fn change(UserChange { password, grant, revoke }: UserChange) -> Change {
 }
 
 /// Change a user's password or grants
-#[utoipa::path(patch, path = "/v1/users/{user}", tag = "users", request_body = UserChange,
-    responses((status = NO_CONTENT, description = "Changed.")))]
+#[cfg_attr(test, utoipa::path(patch, path = "/v1/users/{user}", tag = "users", request_body = UserChange,
+    responses((status = NO_CONTENT, description = "Changed."))))]
 async fn update_user(
     caller: Caller,
     Path(name): Path<String>,
@@ -220,14 +221,15 @@ fn check_held(info: &UserInfo, revoked: &[command::Grant]) -> Result<()> {
 }
 
 /// Delete a user
-#[utoipa::path(delete, path = "/v1/users/{user}", tag = "users",
-    responses((status = NO_CONTENT, description = "Deleted.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/users/{user}", tag = "users",
+    responses((status = NO_CONTENT, description = "Deleted."))))]
 async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().delete_user(&caller.context, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewToken {
     /// Unique among the user's tokens.
@@ -237,7 +239,8 @@ struct NewToken {
     ttl_ms: u64,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 struct TokenSecret {
     /// It is shown only this once.
     token: String,
@@ -254,8 +257,8 @@ pub async fn issue(caller: &Caller, user: &str, name: String, ttl_ms: u64) -> Re
 /// Create a token
 ///
 /// Requires an administrator, or the user's own password.
-#[utoipa::path(post, path = "/v1/users/{user}/tokens", tag = "users", request_body = NewToken,
-    responses((status = CREATED, description = "Created.", body = TokenSecret)))]
+#[cfg_attr(test, utoipa::path(post, path = "/v1/users/{user}/tokens", tag = "users", request_body = NewToken,
+    responses((status = CREATED, description = "Created.", body = TokenSecret))))]
 async fn create_token(
     caller: Caller,
     Path(user): Path<String>,
@@ -266,8 +269,8 @@ async fn create_token(
 }
 
 /// Revoke a token
-#[utoipa::path(delete, path = "/v1/users/{user}/tokens/{token}", tag = "users",
-    responses((status = NO_CONTENT, description = "Revoked.")))]
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/users/{user}/tokens/{token}", tag = "users",
+    responses((status = NO_CONTENT, description = "Revoked."))))]
 async fn revoke_token(caller: Caller, Path((user, name)): Path<(String, String)>) -> Result<StatusCode> {
     caller.service().revoke_token(&caller.context, &user, &name).await?;
     Ok(StatusCode::NO_CONTENT)
