@@ -10,9 +10,10 @@ import logging
 import os
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -21,9 +22,6 @@ from ._codec import T
 from ._wire import dump, seconds
 from .errors import ConfigError, ForkedError, _from_wire
 from .options import Duration
-
-if TYPE_CHECKING:
-    from ._resource import Resource
 
 log = logging.getLogger("quorate")
 next_id = itertools.count(1).__next__
@@ -145,6 +143,19 @@ class Link:
 
     def _watched_inbox(self) -> _native.Inbox | None:
         return None
+
+
+class Resource(ABC):
+    """Something that its client closes."""
+
+    def __init__(self, link: Link) -> None:
+        self._link, self._id = link, next_id()
+
+    @abstractmethod
+    async def _begin_close(self, cause: BaseException | None) -> None: ...
+
+    @abstractmethod
+    async def _end_close(self, deadline: float | None) -> None: ...
 
 
 class _ThreadLock:

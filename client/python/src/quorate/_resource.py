@@ -1,27 +1,14 @@
 """Opens and closes producers, consumers and running workers."""
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, Generic, TypeVar
 
-from ._link import Link, Op, deadline_in, log, next_id
+from ._link import Link, Op, Resource, deadline_in, log
 from .errors import QuorateError
 
 # Seconds that closing waits for the server after Ctrl-C or a cancellation.
 HURRY = 2.0
-
-
-class Resource(ABC):
-    """Something that its client closes."""
-
-    def __init__(self, link: Link) -> None:
-        self._link, self._id = link, next_id()
-
-    @abstractmethod
-    async def _begin_close(self, cause: BaseException | None) -> None: ...
-
-    @abstractmethod
-    async def _end_close(self, deadline: float | None) -> None: ...
 
 
 def is_interrupt(cause: BaseException | None) -> bool:

@@ -5,18 +5,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, overload
 
-import msgspec
-
 from ._codec import T, decode, json_codec
-
-
-# There is one for each message, and a frozen dataclass is several times slower to create.
-class Receipt(msgspec.Struct, frozen=True, gc=False):
-    """A message is on the disks of a majority. A `duplicate` had been stored before."""
-
-    queue: str
-    position: int
-    duplicate: bool
+from ._receipt import Receipt as Receipt
 
 
 @dataclass(frozen=True, slots=True)

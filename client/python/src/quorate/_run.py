@@ -13,9 +13,9 @@ from typing import Any
 from . import errors
 from ._codec import Codec
 from ._job import BaseJob
-from ._link import Link, LoopLink, log
+from ._link import Link, LoopLink, Resource, log
 from ._message import RELEASE, Park, Retry, Snooze
-from ._resource import HURRY, Resource
+from ._resource import HURRY
 from ._threads import Threads
 from ._transaction import BaseTransaction
 from ._wire import dump

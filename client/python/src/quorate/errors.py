@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
 if TYPE_CHECKING:
-    from ._results import Receipt
+    from ._receipt import Receipt
 
 
 @dataclass(frozen=True)
