@@ -19,9 +19,9 @@ export type {
   Publisher,
   PublishManyOptions,
   PublishOptions,
-  Receipt,
 } from './producer';
 export type { Queue, RequestOptions } from './queue';
+export type { Receipt } from './receipt';
 export type { Filter, Forward, QueueSettings, Retain, Start, SubscriptionSettings } from './settings';
 export type { CreateSubscriptionOptions, Redriven, Stats, Subscription } from './subscription';
 export type {

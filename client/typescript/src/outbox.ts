@@ -3,7 +3,7 @@ import type { Engine } from './engine';
 import { OverloadedError, type QuorateError } from './errors';
 import { closed, type Failure, ignore, toError } from './failure';
 import { Packer } from './packer';
-import type { Receipt } from './producer';
+import type { Receipt } from './receipt';
 
 const BATCH_MESSAGES = 256;
 const BATCH_BYTES = 1024 * 1024;
@@ -111,12 +111,12 @@ export class Outbox implements AsyncDisposable {
     for (const item of items) item.message = undefined;
     this.#freeCalls--;
     const call = this.#openError
-      ? Promise.reject(this.#openError)
+      ? Promise.reject(this.#openError as Error)
       : this.engine.call<Published[]>('producer.publish', [this.id, messages], packer.data);
     void call
       .then(
         ({ value }) => this.#answer(items, value),
-        (error) => items.forEach((item) => this.#fail(item, error)),
+        (error: QuorateError) => items.forEach((item) => this.#fail(item, error)),
       )
       .then(() => {
         this.#freeCalls++;

@@ -4,14 +4,8 @@ import type { Engine } from './engine';
 import { QuorateError } from './errors';
 import { messageChecks, type MessageOptions, outgoing } from './message';
 import { type Item, Outbox } from './outbox';
+import type { Receipt } from './receipt';
 import { abortable, type CallOptions } from './waiting';
-
-/** Confirms that a message is on the disks of a majority. */
-export interface Receipt {
-  readonly position: bigint;
-  /** Whether the queue already had the message, at `position`. */
-  readonly duplicate: boolean;
-}
 
 export interface PublishOptions extends MessageOptions, CallOptions {}
 

@@ -5,8 +5,8 @@ import { QuorateError } from './errors';
 import { closed } from './failure';
 import { Message, messageChecks, type MessageOptions, outgoing } from './message';
 import { Packer } from './packer';
-import type { Receipt } from './producer';
 import type { Queue } from './queue';
+import type { Receipt } from './receipt';
 import type { CallOptions } from './waiting';
 
 export interface CodecOptions<T> {
