@@ -6,7 +6,7 @@ usage() {
     cat <<END
 usage: client/typescript/check.sh lint|prepare|test|package
 
-  lint     eslint, prettier and tsc --strict
+  lint     type-aware eslint, prettier and tsc --strict
   prepare  compile, and copy the addon from \$QUORATE_NATIVE_DIR (default: target/debug)
   test     prepare, then run the tests against \$QUORATE_BIN (default: quorate in PATH)
   package  build the tarball, install it outside the checkout, and run the guide there

@@ -12,11 +12,15 @@ export interface NativeEngine {
   close(): void;
 }
 
-export function loadAddon(): { Engine: new (options: string) => NativeEngine } {
+interface Addon {
+  Engine: new (options: string) => NativeEngine;
+}
+
+export function loadAddon(): Addon {
   const [folder, platform] = [join(__dirname, '../addon'), `${process.platform}-${process.arch}`];
   try {
     // eslint-disable-next-line @typescript-eslint/no-require-imports -- addons cannot be imported
-    return require(join(folder, `${platform}.node`));
+    return require(join(folder, `${platform}.node`)) as Addon;
   } catch (cause) {
     const built = existsSync(folder) ? readdirSync(folder).map((file) => basename(file, '.node')) : [];
     const problem = built.includes(platform)

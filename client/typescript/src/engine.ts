@@ -1,6 +1,6 @@
 // Calls into the Rust client (client/binding lists the operations), and closes what is open on it.
 import { loadAddon, type NativeEngine, type Pending, type RawReply } from './addon';
-import { closed, describe, ignore, toError } from './failure';
+import { closed, describe, type Failure, ignore, toError } from './failure';
 import { abortable, yieldIfDue } from './waiting';
 
 export interface Reply<T> {
@@ -11,9 +11,9 @@ export interface Reply<T> {
 const EMPTY = Buffer.alloc(0);
 
 function parse<T>(reply: RawReply): Reply<T> {
-  if (typeof reply === 'string') return { value: JSON.parse(reply), data: EMPTY };
-  if (!reply[0]) throw toError(JSON.parse(reply[1]));
-  return { value: JSON.parse(reply[1]), data: reply[2] };
+  if (typeof reply === 'string') return { value: JSON.parse(reply) as T, data: EMPTY };
+  if (!reply[0]) throw toError(JSON.parse(reply[1]) as Failure);
+  return { value: JSON.parse(reply[1]) as T, data: reply[2] };
 }
 
 function isPending(started: RawReply | Pending): started is Pending {
@@ -43,7 +43,7 @@ export class Engine {
     try {
       this.#native = new addon.Engine(JSON.stringify(options));
     } catch (error) {
-      throw describe(error).startsWith('{') ? toError(JSON.parse(describe(error))) : error;
+      throw describe(error).startsWith('{') ? toError(JSON.parse(describe(error)) as Failure) : error;
     }
     this.#onWarning = onWarning;
   }
@@ -93,7 +93,9 @@ export class Engine {
     const opening = this.call<R>(op, { id, ...args })
       .finally(() => this.sessions.checkOpen())
       .then(({ value }) => wrap(id, value));
-    return abortable(opening, signal, () => opening.then((it) => it[Symbol.asyncDispose]()).catch(ignore));
+    return abortable(opening, signal, () => {
+      opening.then((it) => it[Symbol.asyncDispose]()).catch(ignore);
+    });
   }
 
   /** Workers go first, because their handlers may still publish. */

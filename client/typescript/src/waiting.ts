@@ -34,6 +34,7 @@ export function abortable<T>(work: Promise<T>, signal: AbortSignal | undefined, 
   return new Promise((resolve, reject) => {
     const abort = () => {
       unwatch();
+      // eslint-disable-next-line @typescript-eslint/prefer-promise-reject-errors -- the caller chose it
       reject(signal.reason);
       cancel();
     };
