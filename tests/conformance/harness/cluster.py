@@ -23,10 +23,14 @@ def free_addresses():
             yield f"127.0.0.1:{port}"
 
 
+ADDRESSES = free_addresses()
+
+
 class Node:
-    def __init__(self, home, name, addresses):
+    def __init__(self, home, name, flags=()):
         self.name, self.data, self.log = name, home / name, home / f"{name}.log"
-        self.client, self.peer, self.http = (next(addresses) for _ in range(3))
+        self.client, self.peer, self.http = (next(ADDRESSES) for _ in range(3))
+        self.flags = flags
         self.is_up = False
 
     def start(self, members):
@@ -39,7 +43,7 @@ class Node:
         ]
         command += ["--client-addr", self.client, "--peer-addr", self.peer, "--http-addr", self.http]
         with self.log.open("a") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=ENVIRONMENT)
+            self.process = subprocess.Popen([*command, *self.flags], stdout=log, stderr=log, env=ENVIRONMENT)
         self.is_up = True
 
     def kill(self):
@@ -125,12 +129,23 @@ class Cluster:
 
 
 @contextmanager
-def running(size):
-    with tempfile.TemporaryDirectory(prefix="quorate-conformance-") as home, ExitStack() as stack:
-        addresses = free_addresses()
-        cluster = Cluster([Node(Path(home), f"n{number + 1}", addresses) for number in range(size)])
-        for node in cluster.nodes:
-            node.start(cluster.nodes)
+def started(size, make_node=Node, parent=None):
+    """Yields the nodes without waiting until they are ready."""
+    with tempfile.TemporaryDirectory(prefix="quorate-test-", dir=parent) as home, ExitStack() as stack:
+        nodes = [make_node(Path(home), f"n{number + 1}") for number in range(size)]
+        for node in nodes:
+            node.start(nodes)
             stack.callback(node.kill)
+        yield nodes
+        # A panic may end only one connection, which a test can mistake for a refusal.
+        for node in nodes:
+            _, panic, rest = node.log.read_text().partition("panicked")
+            assert not panic, rest[:2000]
+
+
+@contextmanager
+def running(size, make_node=Node, parent=None):
+    with started(size, make_node, parent) as nodes:
+        cluster = Cluster(nodes)
         cluster.heal()
         yield cluster
