@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the Python client, in a virtual environment at target/python/venv.
 #
+#   venv            only creates the environment, which the suites in tests/ also use
 #   lint            ruff and mypy
 #   prepare         makes `import quorate` work there, with $QUORATE_NATIVE_DIR/libquorate_python.so
 #   test [ARGS...]  prepares and runs pytest; the server is $QUORATE_BIN, or `quorate` on the PATH
@@ -68,6 +69,7 @@ package() {
 }
 
 case ${1:-} in
+venv) venv ;;
 lint) lint ;;
 prepare) prepare ;;
 package) package ;;
@@ -78,7 +80,7 @@ test)
     exec "$bin/python" -m pytest --quiet "${@:2}"
     ;;
 *)
-    echo "usage: $0 lint | prepare | test [ARGS...] | package" >&2
+    echo "usage: $0 venv | lint | prepare | test [ARGS...] | package" >&2
     exit 2
     ;;
 esac

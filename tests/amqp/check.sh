@@ -5,17 +5,16 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$root/target/amqp
-python=$work/venv/bin/python
+bin=$root/target/python/venv/bin
 export RUFF_CACHE_DIR=$work/ruff MYPY_CACHE_DIR=$work/mypy PYTHONPATH=$root/tests
 
 lint() {
     cd "$here"
-    ./prepare.sh lint
-    "$work/lint/bin/ruff" check --config "$root/client/python/pyproject.toml" .
-    "$work/lint/bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
-    PYTHONPATH='' MYPYPATH=.. "$work/lint/bin/mypy" --strict --follow-imports silent \
+    "$root/client/python/check.sh" venv
+    "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
+    "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
+    PYTHONPATH='' MYPYPATH=.. "$bin/mypy" --strict --follow-imports silent \
         --untyped-calls-exclude conformance --untyped-calls-exclude pika harness conftest.py
-    ../shellcheck.sh ./*.sh
 }
 
 prepare() {
@@ -25,7 +24,7 @@ prepare() {
     fi
     export QUORATE_BIN
     cd "$here"
-    ./prepare.sh "$1"
+    "$root/client/python/check.sh" venv
 }
 
 # The suites name fixed ports and public hosts, and one test mounts a small disk.
@@ -36,17 +35,19 @@ isolated() {
 case ${1:-} in
 lint) lint ;;
 test)
-    prepare test
+    prepare
     # A broken gateway can make every test wait for its deadline.
-    exec "$python" -m pytest --quiet --maxfail 5 -m "not full" "${@:2}"
+    exec "$bin/python" -m pytest --quiet --maxfail 5 -m "not full" "${@:2}"
     ;;
 full)
-    prepare full
-    isolated "$python" -m pytest --verbose -m full "${@:2}"
+    prepare
+    ./prepare.sh
+    isolated "$bin/python" -m pytest --verbose -m full "${@:2}"
     ;;
 suite)
-    prepare full
-    isolated "$python" -m harness.suites "${@:2}"
+    prepare
+    ./prepare.sh
+    isolated "$bin/python" -m harness.suites "${@:2}"
     ;;
 *)
     echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...]" >&2

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Puts what a tier needs (`lint`, `test` or `full`) in target/amqp.
+# Puts the third-party clients and suites of the full tier in target/amqp.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$root/target/amqp
-tools=$root/client/python/requirements.txt
 # Debian 12 withdraws superseded revisions, so only upstream versions are pinned.
 debian=(golang-1.19-{go,src}'=1.19.8*' 'golang-github-rabbitmq-amqp091-go-dev=1.5.0*'
     'golang-uber-goleak-dev=1.2.0*' 'librabbitmq-client-java=5.0.0*' 'libslf4j-java=1.7.32*'
@@ -14,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK=1
 
 # cached NAME COMMAND...: runs the command in an empty directory NAME, unless it has with the same pins.
 cached() (
-    key=$(echo "$*" && python3 --version && cksum "$tools" "$here"/*.txt)
+    key=$(echo "$*" && python3 --version && cksum "$here"/*.txt)
     if [[ -f $work/$1/key && $(<"$work/$1/key") == "$key" ]]; then return; fi
     echo "preparing $1" >&2
     rm -rf "${work:?}/$1"
@@ -50,12 +49,6 @@ conda_packages() {
 mkdir -p "$work"
 exec 9>"$work/lock" # checks may run at the same time
 flock 9
-if [[ $1 == lint ]]; then
-    cached lint venv --constraint "$tools" mypy pika pytest ruff
-    exit
-fi
-cached venv venv --constraint "$tools" pika pytest
-[[ $1 == full ]] || exit 0
 cached suites venv --requirement "$here/requirements.txt"
 cached sources sources
 cached debian debian_packages "${debian[@]}"

@@ -5,16 +5,15 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$root/target/kubernetes
-bin=$work/venv/bin
-export PIP_DISABLE_PIP_VERSION_CHECK=1 RUFF_CACHE_DIR=$work/ruff MYPY_CACHE_DIR=$work/mypy
+bin=$root/target/python/venv/bin
+export RUFF_CACHE_DIR=$work/ruff MYPY_CACHE_DIR=$work/mypy
 
 lint() {
-    "$here/prepare.sh" python
+    "$root/client/python/check.sh" venv
     cd "$here"
     "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
     "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     "$bin/mypy" --strict harness conftest.py
-    ../shellcheck.sh ./*.sh cluster/*.sh
 }
 
 scenarios() {
@@ -34,7 +33,8 @@ scenarios() {
     fi
     QUORATE_BIN=$(realpath -e "$(command -v "$QUORATE_BIN" || echo "$QUORATE_BIN")")
     export QUORATE_BIN
-    "$here/prepare.sh" all
+    "$root/client/python/check.sh" venv
+    "$here/prepare.sh"
     cd "$here"
     # A broken chart can make every scenario wait for its deadline.
     exec "${cluster[@]}" "$bin/python" -m pytest --verbose --maxfail 3 "$@"

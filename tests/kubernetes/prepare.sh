@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Puts the Python tools (`python`), or all programs and images (`all`), in target/kubernetes.
+# Puts the programs and images of the test in target/kubernetes.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -22,11 +22,6 @@ cached() (
     "${@:3}"
     echo "$2" >key
 )
-
-python_tools() {
-    python3 -m venv .
-    bin/pip install --quiet --no-compile --constraint "$root/client/python/requirements.txt" mypy pika pytest ruff
-}
 
 # micromamba lists every environment in the home directory.
 conda_packages() {
@@ -69,8 +64,6 @@ tools_image() {
 mkdir -p "$work"
 exec 9>"$work/lock" # checks may run at the same time
 flock 9
-cached venv "$(python3 --version && cksum "$root/client/python/requirements.txt" "$here/prepare.sh")" python_tools
-[[ $1 == all ]] || exit 0
 cached conda "${conda[*]}" conda_packages
 cached debian "${debian[*]}" debian_packages
 cached tools "${conda[*]} ${debian[*]} $(cksum <"$here/tools_image.py")" tools_image
