@@ -24,6 +24,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True  # the repository stays as it is
 
 import debian  # noqa: E402
+import notices  # noqa: E402
 import sbom  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
@@ -269,6 +270,7 @@ def contents(given, architecture, cpu, epoch):
     own.add("usr/share/doc/quorate/quorate.cdx.json", sbom.cyclonedx(crates, pins, architecture, lock, epoch))
     for licence in ("LICENSE-APACHE", "LICENSE-MIT"):
         own.add(f"usr/share/doc/quorate/{licence}", (ROOT / licence).read_bytes())
+    own.add("usr/share/doc/quorate/LICENSE-THIRD-PARTY", notices.collect("quorate-cli", f"{cpu}-unknown-linux-gnu"))
     return {"Debian packages": base, "quorate": own}, crates[0]["version"]
 
 
