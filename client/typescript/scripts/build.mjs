@@ -44,7 +44,7 @@ const steps = {
     placeAddon(`${process.env.QUORATE_NATIVE_DIR}/libquorate_typescript.${extension}`);
   },
   'build-addon'() {
-    const command = 'cargo build --profile binding -p quorate-typescript';
+    const command = 'cargo build --locked --profile binding -p quorate-typescript';
     const options = { stdio: ['ignore', 'pipe', 2], encoding: 'utf8', maxBuffer: 2 ** 26 };
     const lines = execSync(`${command} --message-format json-render-diagnostics`, options).trim().split('\n');
     const built = lines.map((line) => JSON.parse(line));
