@@ -7,8 +7,15 @@ ENV RUSTUP_TOOLCHAIN=1.95.0
 ARG SOURCE_DATE_EPOCH=0
 WORKDIR /quorate
 COPY . .
-RUN cargo build --profile dist --locked
-RUN python3 helm/image/oci.py --tree /image target/dist/quorate
+ARG QUORATE_PROFILE=dist
+# The build context has no .git, so `quorate --version` takes its commit from here.
+ARG REVISION
+ARG QUORATE_COMMIT=$REVISION
+RUN cargo build --package quorate-cli --profile "$QUORATE_PROFILE" --locked
+# `latest` still builds after Debian has withdrawn a version that packages.json pins.
+ARG DEBIAN_PACKAGES=pinned
+RUN if [ "$DEBIAN_PACKAGES" = latest ]; then python3 helm/image/oci.py --pin; fi \
+    && python3 helm/image/oci.py --tree /image "target/$QUORATE_PROFILE/quorate"
 
 FROM scratch
 COPY --from=build /image /
@@ -20,7 +27,7 @@ LABEL org.opencontainers.image.licenses="MIT OR Apache-2.0"
 LABEL org.opencontainers.image.version="$VERSION"
 LABEL org.opencontainers.image.revision="$REVISION"
 ENV PATH="/usr/bin"
-EXPOSE 7400/tcp 7401/tcp 7402/tcp
+EXPOSE 5672/tcp 7400/tcp 7401/tcp 7402/tcp
 VOLUME ["/var/lib/quorate"]
 WORKDIR /var/lib/quorate
 USER 65532:65532
