@@ -89,7 +89,7 @@ jobs:
           source tests/release/common.sh
           docker load --input "target/packages/quorate-image-$(version)-$(platform).tar"
           docker run --detach --read-only --publish 127.0.0.1:7402:7402 "quorate:$(version)" \
-            dev --listen 0.0.0.0 --allow-anonymous
+            dev --listen 0.0.0.0 --insecure
           curl --fail --retry 30 --retry-delay 1 --retry-all-errors http://localhost:7402/readyz
           tests/release/quickstart.sh localhost:7402
 

@@ -40,10 +40,11 @@ prepare() {
 lint() {
     venv
     cd "$here"
-    local paths=(. "$root/bench/clients" "$root/tests/conformance")
+    local scripts=("$root/docs/site/stage.py" "$root/helm/image/notices.py")
+    local paths=(. "$root/bench/clients" "$root/tests/conformance" "${scripts[@]}")
     "$bin/ruff" check --config pyproject.toml "${paths[@]}"
     "$bin/ruff" format --config pyproject.toml --check "${paths[@]}"
-    "$bin/mypy" --strict src
+    "$bin/mypy" --strict src "${scripts[@]}"
 }
 
 # Installs $2 in the new directory $1, and runs the guide there.

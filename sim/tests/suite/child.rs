@@ -32,9 +32,14 @@ pub fn run_scenario(scenario: &str) -> String {
 
 /// Runs `quorate-sim` with these space-separated arguments. `--profile` takes the rest of the line.
 pub fn sim(args: &str) -> Output {
+    run(Path::new(env!("CARGO_BIN_EXE_quorate-sim")), args)
+}
+
+/// The same for any program.
+pub fn run(program: &Path, args: &str) -> Output {
     let (args, profile) =
         args.split_once(" --profile ").map_or((args, None), |(args, rest)| (args, Some(rest)));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+    let mut command = Command::new(program);
     command
         .args(args.split(' '))
         .args(profile.map(|words| format!("--profile={}", words.trim_matches('\''))));

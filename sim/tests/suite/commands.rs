@@ -1,11 +1,10 @@
 //! The `quorate-sim` command: determinism, regression profiles, its arguments and its documented uses.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use libtest_mimic::Trial;
 
-use crate::child::{listed, sim, sim_ok, slow_test, test, text};
+use crate::child::{listed, run, sim, sim_ok, slow_test, test, text};
 
 pub fn tests() -> Vec<Trial> {
     let mut tests = vec![
@@ -86,7 +85,7 @@ fn the_documented_commands_work() {
     let commands: Vec<_> = page.lines().filter_map(documented).collect();
     assert!(commands.len() >= 11, "{commands:?}");
     for (program, args) in commands {
-        let output = Command::new(program).args(args.split(' ')).output().expect("it runs");
+        let output = run(&program, args);
         let wanted = i32::from(args.starts_with("broken"));
         assert_eq!(output.status.code(), Some(wanted), "{args}: {}", text(&output));
     }

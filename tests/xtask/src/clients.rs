@@ -28,6 +28,10 @@ pub fn packages() -> bool {
     build() && check(PYTHON, "package") & check(TYPESCRIPT, "package") & crates()
 }
 
+pub fn dist(parts: &[&str]) -> bool {
+    run(command("tests/release/build.sh").args(parts))
+}
+
 /// Cargo caches packaged crates by version and target directory, and would verify against an earlier run's.
 fn crates() -> bool {
     let target = format!("target/package-{}", SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());

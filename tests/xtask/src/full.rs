@@ -13,7 +13,7 @@ type Step = (&'static str, fn() -> bool);
 
 const OUTBOX_EXAMPLE: &str = "build --locked -p quorate-client --example outbox --features postgres-example";
 
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     ("lints", lint::everything_else),
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
@@ -22,6 +22,7 @@ const STEPS: [Step; 12] = [
     ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
     ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),
     ("packages", clients::packages),
+    ("release", || clients::dist(&[]) && clients::check("tests/release", "test")),
     ("model", more_model_cases),
     ("simulator", || ignored(SIMULATOR)),
     ("seeds", || soak(&fresh_seeds(40))),

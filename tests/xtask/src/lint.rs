@@ -17,9 +17,19 @@ pub fn format() -> bool {
 
 /// What CI checks before the tests.
 pub fn lint() -> bool {
-    let clippy = || each_workspace("clippy --workspace --all-targets --locked", &["--", "-D", "warnings"]);
+    let clippy = || {
+        each_workspace("clippy --profile test --workspace --all-targets --locked", &["--", "-D", "warnings"])
+    };
     // Clippy often has only one crate to work on.
-    format() && both(|| step("Clippy", clippy), || step("console", console) & crate::clients::lint())
+    format()
+        && both(
+            || step("Clippy", clippy),
+            || {
+                step("ShellCheck", || run(&mut command("tests/shellcheck.sh")))
+                    & step("console", console)
+                    & crate::clients::lint()
+            },
+        )
 }
 
 /// Lints and type-checks the console, and compares its committed bundle with a fresh build.

@@ -53,7 +53,7 @@ fn main() -> ExitCode {
                 return ExitCode::from(2);
             }
         },
-        ["dist", parts @ ..] => run::run(run::command("tests/release/build.sh").args(parts)),
+        ["dist", parts @ ..] => clients::dist(parts),
         ["clients"] => clients::build() && clients::test(),
         ["tidy"] => tiers::tidy(),
         ["lint"] => lint::lint(),
