@@ -13,8 +13,12 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use super::publish::{Published, Raw, to_queue};
-use crate::extract::conditions::{IdempotencyKey, single, single_text};
+use super::publish::to_queue;
+#[cfg(test)]
+use super::publish::{Published, Raw};
+#[cfg(test)]
+use crate::extract::conditions::IdempotencyKey;
+use crate::extract::conditions::{single, single_text};
 use crate::extract::{Caller, MessagesBody, Path, parse_json, raw_message};
 use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;

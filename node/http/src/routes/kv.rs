@@ -11,8 +11,11 @@ use quorate_node::service::reason::Reason;
 use quorate_node::service::transactions::Transaction;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
 use super::publish::Raw;
-use crate::extract::conditions::{IdempotencyKey, etag, idempotency, if_match, replayed, single_text};
+#[cfg(test)]
+use crate::extract::conditions::IdempotencyKey;
+use crate::extract::conditions::{etag, idempotency, if_match, replayed, single_text};
 use crate::extract::{Caller, Path, Query, RawBody};
 use crate::json::values::{Time, text_or_base64};
 use crate::problem::{Problem, Result};

@@ -11,6 +11,7 @@ use quorate_node::service::error::QueryError;
 use quorate_node::service::search::Search;
 use serde::{Deserialize, Serialize};
 
+#[cfg(test)]
 use super::publish::Raw;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};

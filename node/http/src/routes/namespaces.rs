@@ -6,7 +6,9 @@ use quorate_machine::command;
 use quorate_machine::read::NamespaceInfo;
 use serde::{Deserialize, Serialize};
 
-use crate::extract::conditions::{IfMatch, if_match};
+#[cfg(test)]
+use crate::extract::conditions::IfMatch;
+use crate::extract::conditions::if_match;
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::problem::Result;
 use crate::route::{Route, routes};

@@ -11,8 +11,12 @@ use quorate_machine::reply::{Placed, Transacted};
 use quorate_node::service::publish::one_by_one;
 use serde::{Deserialize, Serialize};
 
-use crate::extract::conditions::{IdempotencyKey, idempotency, replayed};
-use crate::extract::raw_message::{self, MessageHeaders};
+#[cfg(test)]
+use crate::extract::conditions::IdempotencyKey;
+use crate::extract::conditions::{idempotency, replayed};
+#[cfg(test)]
+use crate::extract::raw_message::MessageHeaders;
+use crate::extract::raw_message::{self};
 use crate::extract::{Caller, MessagesBody, Path, parse_json};
 use crate::json::bounded;
 use crate::json::message::{NewMessage, encode};
@@ -42,7 +46,8 @@ struct Batch {
 pub struct Raw(Vec<u8>);
 
 /// A message is on disk on a majority of the nodes.
-#[derive(Serialize, utoipa::ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Receipt {
     position: u64,
     /// The queue already had a message with this id, at `position`.

@@ -7,7 +7,9 @@ use quorate_machine::command::{CreateQueue, UpdateQueue};
 use serde::Serialize;
 
 use super::subscriptions::{self, Subscription};
-use crate::extract::conditions::{IfMatch, etag, if_match};
+#[cfg(test)]
+use crate::extract::conditions::IfMatch;
+use crate::extract::conditions::{etag, if_match};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;

@@ -8,7 +8,9 @@ use quorate_machine::read::SubInfo;
 use quorate_machine::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
-use crate::extract::conditions::{IfMatch, etag, if_match};
+#[cfg(test)]
+use crate::extract::conditions::IfMatch;
+use crate::extract::conditions::{etag, if_match};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;

@@ -12,7 +12,9 @@ use quorate_node::service::transactions::Transaction;
 use serde::{Deserialize, Serialize};
 
 use super::publish::{Placement, placements};
-use crate::extract::conditions::{IdempotencyKey, idempotency, replayed};
+#[cfg(test)]
+use crate::extract::conditions::IdempotencyKey;
+use crate::extract::conditions::{idempotency, replayed};
 use crate::extract::{Caller, MessagesBody, parse_json};
 use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
