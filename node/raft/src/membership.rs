@@ -226,7 +226,13 @@ impl Replica {
         let unchanged =
             Precondition::<Types>::LastMembershipLogId { last_membership_log_id: based_on.log_id };
         let changing = self.raft().change_membership_if(change, false, [unchanged]);
-        match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
+        // A timeout after the first step leaves a joint membership.
+        let timeout = if quorate_simpoint::buggify("raft/membership/time_out") {
+            Duration::ZERO
+        } else {
+            CHANGE_TIMEOUT
+        };
+        match tokio::time::timeout(timeout, changing).await {
             Ok(Ok(written)) => Ok(written.log_id.index),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
                 Err(NotChanged::NotLeader { leader: to.leader_id })

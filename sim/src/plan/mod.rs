@@ -162,7 +162,8 @@ impl Plan {
             // Before that nobody else can lead.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
             let (shortest, longest) = profile.lasts_ms.map_or((shortest, longest), |ms| (ms / 2, ms));
-            let most = if kind.damages() { rng.between(1, 3) } else { u64::MAX };
+            let most =
+                if kind.damages() && profile.every_ms.is_none() { rng.between(1, 3) } else { u64::MAX };
             let mut at = LEAD_IN;
             for _ in 0..most {
                 at += Duration::from_millis(rng.between(every / 5, every * 9 / 5));
@@ -339,7 +340,8 @@ fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
 /// the version was raised without it.
 fn together(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
-        let upgrades = Rng::new(seed, "plan/upgrade-or-come-back").percent(50);
+        let has_conflict = kinds.iter().any(|kind| *kind == Kind::Remove || kind.damages());
+        let upgrades = !has_conflict || Rng::new(seed, "plan/upgrade-or-come-back").percent(50);
         kinds.retain(|kind| match kind {
             Kind::Upgrade => upgrades,
             kind => !upgrades || *kind != Kind::Remove && !kind.damages(),

@@ -243,6 +243,7 @@ impl Gathered {
         if is_another && !self.message.is_complete() {
             self.deadline = Instant::now() + MESSAGE_TIMEOUT;
         }
+        let begins = begins.or_else(|| planted(Bug::RequestBudgetShared).then_some(0));
         let Some(begins) = begins else { return Some(data) };
         let length = self.message.length;
         self.deadline += Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
