@@ -123,14 +123,7 @@ pub(super) fn fault(
             victim: *rng.pick(&[Victim::Log, Victim::State]),
             bits: rng.magnitude(1, 64) as u32,
         },
-        Kind::Lies => {
-            let lost = rng.below(8) as u32;
-            Fault::Lies {
-                node: *rng.pick(damageable),
-                lost,
-                misdirected: rng.below(8) as u32 + u32::from(lost == 0),
-            }
-        }
+        Kind::Lies => lost_writes(rng, damageable),
         Kind::LogStalls => Fault::LogStalls { whom: whom(rng, nodes), loss: power_loss(rng) },
         Kind::Remove => Fault::Remove { whom: whom(rng, nodes), dead: rng.percent(50).then(|| loss(rng)) },
         Kind::Upgrade => Fault::Upgrade { apart: ms(rng, 50, 2000) },
@@ -153,4 +146,9 @@ pub(super) fn fault(
             Fault::LostDisk { node: *rng.pick(damageable), behind: ms(rng, 50, 3000), loss: loss(rng) }
         }
     }
+}
+
+fn lost_writes(rng: &mut Rng, damageable: &[usize]) -> Fault {
+    let lost = rng.below(8) as u32;
+    Fault::Lies { node: *rng.pick(damageable), lost, misdirected: rng.below(8) as u32 + u32::from(lost == 0) }
 }

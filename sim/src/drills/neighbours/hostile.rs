@@ -3,8 +3,6 @@
 use std::io;
 
 use futures::future::try_join_all;
-use prost::Message as _;
-use quorate_proto::v1::{PeekRequest, ReadRequest};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
 
@@ -70,17 +68,18 @@ impl Abuse {
                     futures::join!(open(1, &frames), sleep(ms(10))).0?;
                 }
             }
-            Self::UnreadStreams => {
-                let read = ReadRequest { queue: "many".into(), ..Default::default() }.encode_to_vec();
-                open(20, &calls("/quorate.v1.Queues/Read", read.len(), &read)).await?
-            }
-            Self::UnreadLargeMessages => {
-                let peek = PeekRequest { queue: "large".into(), ..Default::default() }.encode_to_vec();
-                open(20, &calls("/quorate.v1.Queues/Peek", peek.len(), &peek)).await?
-            }
+            Self::UnreadStreams => open(20, &reads("/quorate.v1.Queues/Read", "many")).await?,
+            Self::UnreadLargeMessages => open(20, &reads("/quorate.v1.Queues/Peek", "large")).await?,
         };
         std::future::pending().await
     }
+}
+
+/// Both requests have the queue's name in field 2.
+fn reads(path: &str, queue: &str) -> Vec<u8> {
+    let mut request = Vec::new();
+    prost::encoding::string::encode(2, &queue.to_owned(), &mut request);
+    calls(path, request.len(), &request)
 }
 
 /// Fifty calls, each of which announces a request of `length` bytes and sends `sent`.
