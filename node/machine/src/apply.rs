@@ -25,6 +25,8 @@ pub struct Applied {
     pub replies: Vec<Outcome>,
     /// What the leader's shell has to do, in this order.
     pub effects: Vec<Effect>,
+    /// The ids of the queues that it may have changed or deleted.
+    pub queues: Vec<u64>,
     /// When the next tick has something to do, by replicated time in milliseconds: in the past if it has
     /// already.
     pub next_deadline_ms: Option<u64>,
@@ -92,8 +94,8 @@ fn within<S: Store>(
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
     trace::write(&mut tx)?;
-    let Finished { rows, effects, steps, next_deadline_ms } = tx.finish()?;
-    Ok(Applied { replies, effects, next_deadline_ms, version, steps, rows })
+    let Finished { rows, queues, effects, steps, next_deadline_ms } = tx.finish()?;
+    Ok(Applied { replies, effects, next_deadline_ms, version, steps, rows, queues })
 }
 
 /// The audit record of a command, still without time and outcome. An invalid command has none, since its
@@ -120,7 +122,7 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
 fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let (replies, effects, steps) = (Vec::new(), Vec::new(), Vec::new());
-    Ok(Applied { replies, effects, next_deadline_ms, version: None, steps, rows: 0 })
+    Ok(Applied { replies, effects, next_deadline_ms, version: None, steps, rows: 0, queues: Vec::new() })
 }
 
 fn validate(op: &Op, version: u32) -> Result<(), Refusal> {

@@ -160,6 +160,11 @@ impl<T: Header> Slots<T> {
         })
     }
 
+    /// The rows that were looked up, changed or not.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = T::Id> {
+        self.slots.keys().copied()
+    }
+
     /// Writes the rows that have changed.
     pub(crate) fn write<S: Store>(&self, rows: &mut Digested<'_, S>) -> Result<(), StoreError> {
         self.changes().try_for_each(|(id, old, new)| rows.change(&T::key(id), old, new))

@@ -59,6 +59,7 @@ pub(crate) struct Tx<'a, S: Store> {
 pub(crate) struct Finished {
     /// How many rows were touched in all.
     pub(crate) rows: u64,
+    pub(crate) queues: Vec<u64>,
     pub(crate) effects: Vec<Effect>,
     pub(crate) steps: Vec<Step>,
     /// See [`time::next_deadline_ms`].
@@ -112,7 +113,8 @@ impl<'a, S: Store> Tx<'a, S> {
         let rows = self.rows.touched();
         let next_deadline_ms = time::next_deadline_ms(&self.rows)?;
         self.rows.finish()?;
-        Ok(Finished { rows, effects: self.effects, steps: self.steps, next_deadline_ms })
+        let queues = self.queues.ids().map(|id| id.queue).collect();
+        Ok(Finished { rows, queues, effects: self.effects, steps: self.steps, next_deadline_ms })
     }
 
     /// Carries out something that is refused as a whole: what it did until then is taken back.

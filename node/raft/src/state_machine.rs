@@ -38,6 +38,8 @@ pub struct Applied {
     pub index: u64,
     /// What the leader's shell has to do.
     pub effects: Vec<quorate_machine::effect::Effect>,
+    /// The ids of the queues that it may have changed or deleted.
+    pub queues: Vec<u64>,
     /// When the next tick is due, by replicated time.
     pub next_deadline_ms: Option<u64>,
 }
@@ -107,6 +109,7 @@ impl StateMachine {
         let _ = self.applied.send(Applied {
             index: id.index,
             effects: outcome.effects,
+            queues: outcome.queues,
             next_deadline_ms: outcome.next_deadline_ms,
         });
         Ok(outcome.replies)
@@ -207,7 +210,12 @@ impl RaftStateMachine<Types> for StateMachine {
         // Its head said so, too, or lied.
         self.gate.check(active, "the snapshot").map_err(io::Error::other)?;
         self.gate.is_active(active);
-        let _ = self.applied.send(Applied { index: last.index, effects: Vec::new(), next_deadline_ms });
+        let _ = self.applied.send(Applied {
+            index: last.index,
+            effects: Vec::new(),
+            queues: Vec::new(),
+            next_deadline_ms,
+        });
         Ok(())
     }
 

@@ -17,7 +17,7 @@ pub use crate::shards::error::Unavailable;
 pub enum Overload {
     /// The admission queue is full.
     Waiting,
-    /// Too many key watches are open.
+    /// Too many clients are waiting for keys, or following queues.
     Watches,
     /// Too many membership changes are pending.
     MemberChanges,

@@ -6,14 +6,14 @@ use quorate_machine::command::{Permission, Start, StartKind};
 use quorate_machine::read::{self, Page};
 
 use super::access::{Need, Subject};
-use super::error::{QueryError, Unavailable};
+use super::error::{Overload, QueryError, Unavailable};
 use super::send_budget::{Outgoing, Permit, Ready, SendBudget};
 use super::{Context, Service};
 use crate::shards::Shard;
 
 /// Parts that wait for the stream.
 const PARTS_WAITING_MAX: usize = 1;
-/// How often a reader that follows looks for new messages.
+/// A follower looks at a busy queue at most this often, so that messages come in batches.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What a reader wants.
@@ -106,17 +106,19 @@ impl Reader {
             }
         };
         loop {
-            let (next, end) = (page.next, page.end);
+            let Page { queue, next, end, .. } = page;
             self.left = self.left.saturating_sub(page.messages.len() as u64);
             let empty = page.messages.is_empty() && page.from == next;
-            if !empty && self.parts.send((Ok(page), permit)).await.is_err() {
+            if empty {
+                drop(permit); // an idle reader must hold no budget
+            } else if self.parts.send((Ok(page), permit)).await.is_err() {
                 return Ok(()); // the client is gone
             }
             if self.left == 0 || next >= end && !self.follow {
                 return Ok(());
             }
             if next >= end {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                self.wait_for(queue, next).await?;
             }
             // The next part is not read before the client has taken the one before it.
             if self.parts.reserve().await.is_err() {
@@ -126,12 +128,30 @@ impl Reader {
         }
     }
 
-    /// What follows from a position on. What this node has applied is committed: it needs no barrier.
-    async fn page(&self, from: u64) -> Result<(Page, Option<Permit>), QueryError> {
+    /// Returns when the queue has a message at `position`, or another queue has its name.
+    async fn wait_for(&self, queue: u64, position: u64) -> Result<(), QueryError> {
+        let watch = self.shard.hub.watch_queue(queue).ok_or(Overload::Watches)?;
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        loop {
+            let changed = watch.changed(); // before the read, so that no change is missed
+            let now = self.read(position, 0)?;
+            if now.end > position || now.queue != queue {
+                return Ok(());
+            }
+            futures::join!(changed, tokio::time::sleep(LOOK_INTERVAL));
+        }
+    }
+
+    /// What this node has applied is committed, so this needs no barrier.
+    fn read(&self, from: u64, count: u64) -> Result<Page, QueryError> {
         let start = Start { kind: StartKind::Position.into(), at: from };
+        Ok(read::messages(&self.shard.state().read(), &self.namespace, &self.queue, &start, count)?)
+    }
+
+    /// The next page, once the send budget has space for it.
+    async fn page(&self, from: u64) -> Result<(Page, Option<Permit>), QueryError> {
         let page = || {
-            let state = self.shard.state().read();
-            let page = read::messages(&state, &self.namespace, &self.queue, &start, self.left)?;
+            let page = self.read(from, self.left)?;
             let bytes = bytes(&page);
             Ok((page, bytes))
         };

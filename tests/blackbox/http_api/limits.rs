@@ -1,6 +1,6 @@
 //! Oversized, deeply nested and slow requests, and the limits that all protocols share.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 
 use super::{BATCH, admin_token, api_of, single, stats, with_token};
@@ -116,4 +116,33 @@ fn quotas_and_auditing_apply_through_a_follower() {
     admin.header(BATCH).ok("POST /v1/queues/q/messages?namespace=shop", batch);
     admin.call("POST /v1/queues/q/messages?namespace=shop", "x").fails(429, "rate limit");
     poll.join().unwrap();
+}
+
+/// The send budget has space for 2,048 responses.
+#[test]
+fn idle_followers_do_not_stop_deliveries_and_are_woken() {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
+    let (cluster, api) = single(&[], "");
+    api.ok("PUT /v1/queues/news", "");
+    let follow = |_| {
+        let stream = open(&cluster.nodes()[0], &head("GET /v1/queues/news/messages?follow=true", 0));
+        assert_eq!(status_line(&stream), "HTTP/1.1 200");
+        BufReader::new(stream)
+    };
+    let mut streams: Vec<_> = (0..2100).map(follow).collect();
+    api.ok(PUBLISH, "order");
+    assert_eq!(api.ok("POST /v1/queues/q/receive", "")["messages"][0]["body"], "order");
+
+    let mut all_get = |text: &str| {
+        for stream in &mut streams {
+            // Keep-alive comments would go on for ever.
+            assert!(stream.lines().take(48).any(|line| line.unwrap().contains(text)), "{text}");
+        }
+    };
+    api.ok("POST /v1/queues/news/messages", "headline");
+    all_get("headline");
+    api.ok("DELETE /v1/queues/news", "");
+    all_get("UNKNOWN_QUEUE");
 }

@@ -32,6 +32,8 @@ pub struct Stored {
 /// A page of stored messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
+    /// The queue's id, as in [`Applied::queues`](crate::Applied::queues).
+    pub queue: u64,
     /// In order of position. A queue that retains the latest message of each key shows only those.
     pub messages: Vec<Stored>,
     /// The positions between `from` and `next` that are not stored any more, from the first of them to the
@@ -76,7 +78,14 @@ pub fn messages(
     };
     if from > end && from <= numbers_from(store)? {
         // Whoever asks has read what is lost since: there is nothing yet after it.
-        return Ok(Page { messages: Vec::new(), missing: Vec::new(), from, next: from, end: from });
+        return Ok(Page {
+            queue: id.queue,
+            messages: Vec::new(),
+            missing: Vec::new(),
+            from,
+            next: from,
+            end: from,
+        });
     }
     if from > end {
         return Err(Refusal::OutOfRange { position: from, first, next: end }.into());
@@ -85,7 +94,7 @@ pub fn messages(
     // it or its queue was deleted.
     let removed_to = row.passed_to.max(row.former_last + 1);
     let missing_end = if row.settings.retain.latest_per_key { removed_to } else { u64::MAX };
-    let page = Page { messages: Vec::new(), missing: Vec::new(), from, next: from, end };
+    let page = Page { queue: id.queue, messages: Vec::new(), missing: Vec::new(), from, next: from, end };
     let mut filling = Filling { page, missing_end, skipped: row.skipped, count, bytes: 0, superseded: 0 };
     while filling.page.next < end && (filling.page.messages.len() as u64) < count {
         let at = filling.page.next;

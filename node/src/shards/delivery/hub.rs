@@ -32,6 +32,7 @@ pub enum Notification {
 pub struct Hub {
     consumers: Mutex<BTreeMap<u64, Known>>,
     watches: Arc<Watches>,
+    pub(super) queue_watches: Arc<Watches>,
 }
 
 struct Known {
@@ -72,7 +73,12 @@ impl Known {
 impl Hub {
     /// Somebody waits for a key of the KV to change; `None` if too many do.
     pub fn watch(&self, key: &str) -> Option<Watch> {
-        self.watches.add(key)
+        self.watches.add(quorate_machine::effect::key_hash(key))
+    }
+
+    /// The same for the queue with this id.
+    pub fn watch_queue(&self, queue: u64) -> Option<Watch> {
+        self.queue_watches.add(queue)
     }
 
     /// A stream opened for the consumer. It gets every news from now on; the stream of an earlier generation

@@ -83,6 +83,7 @@ async fn dispatch(
             tokio::time::sleep(LATE).await;
         }
         let leading = leadership.borrow().mine;
+        entry.queues.into_iter().for_each(|queue| hub.queue_watches.tell(queue));
         for effect in entry.effects {
             hub.tell(effect, leading);
         }

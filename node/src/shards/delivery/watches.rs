@@ -1,18 +1,16 @@
-//! Wakes clients that are watching a key in the key-value store when it changes.
+//! Wakes clients that wait for a change to a key of the key-value store, or to a queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_machine::effect::key_hash;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 /// Most who may wait at one node.
 const WATCHES_MAX: usize = 65_536;
 
-/// See the module. Keys are told apart by their hashes: who waits for another one of the same hash looks once
-/// too often.
+/// The waiters, by a key's hash or a queue's id. A collision only causes a spurious wake-up.
 #[derive(Default)]
 pub struct Watches {
     by_key: Mutex<Waiting>,
@@ -26,8 +24,7 @@ struct Waiting {
 
 impl Watches {
     /// Somebody waits for a key from now on; nobody if too many do.
-    pub fn add(self: &Arc<Self>, key: &str) -> Option<Watch> {
-        let key = key_hash(key);
+    pub fn add(self: &Arc<Self>, key: u64) -> Option<Watch> {
         let mut waiting = self.by_key.lock();
         if waiting.count >= WATCHES_MAX {
             return None;
@@ -80,10 +77,10 @@ mod tests {
     #[tokio::test]
     async fn watch_sees_later_changes_and_leaks_no_state() {
         let watches = Arc::new(Watches::default());
-        let (first, second) = (watches.add("a").unwrap(), watches.add("a").unwrap());
+        let (first, second) = (watches.add(1).unwrap(), watches.add(1).unwrap());
         let changed = first.changed();
-        watches.tell(key_hash("b"));
-        watches.tell(key_hash("a"));
+        watches.tell(2);
+        watches.tell(1);
         changed.await;
         drop(first);
         let figures = || {
