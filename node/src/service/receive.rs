@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_machine::command::{Attach, Credit, Detach, Outcome, Role, Settle, SettleRange};
 use quorate_machine::effect::Lease;
 use quorate_machine::limits::{
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use super::consume::Delivery;
 use super::error::{CommandError, Unavailable};
 use super::kv::WAIT_MS_MAX;
+use super::send_budget::Permit;
 use super::{Context, Service, bounded, or_default};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
@@ -51,7 +53,12 @@ pub struct Received {
     pub is_acknowledged: bool,
 }
 
-type Reply = oneshot::Sender<Result<Received, CommandError>>;
+/// An encoded response, with its share of the send budget.
+pub type Encoded = (Bytes, Option<Permit>);
+/// Encodes the response for the caller's protocol. It may be called more than once.
+pub type Encode = Box<dyn Fn(&Received) -> Result<Bytes, CommandError> + Send + Sync>;
+
+type Reply = oneshot::Sender<Result<Encoded, CommandError>>;
 
 struct Call {
     service: Service,
@@ -60,14 +67,21 @@ struct Call {
     attached: Attached,
     /// Queue and subscription.
     source: (String, String),
+    encode: Encode,
 }
 
 impl Service {
     /// Leases messages. The leases last until they are settled or expire, also under a new leader.
+    /// The response has its memory before anything is acknowledged, so it cannot be refused afterwards.
     ///
     /// # Errors
     /// See [`CommandError`]. Messages that a failed call has leased are delivered again.
-    pub async fn receive(&self, context: &Context, wanted: Receive) -> Result<Received, CommandError> {
+    pub async fn receive(
+        &self,
+        context: &Context,
+        wanted: Receive,
+        encode: Encode,
+    ) -> Result<Encoded, CommandError> {
         let credit = bounded("count", wanted.count, 1, COUNT_MAX)?;
         Refusal::unless_at_most("wait_ms", wanted.wait_ms, WAIT_MS_MAX, "ms")?;
         if !matches!(wanted.lease_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) {
@@ -92,7 +106,7 @@ impl Service {
         };
         let shard = self.shard(context)?.clone();
         let attached = self.propose(context, attach).await?;
-        let call = Call { service: self.clone(), context: context.clone(), shard, attached, source };
+        let call = Call { service: self.clone(), context: context.clone(), shard, attached, source, encode };
         let (reply, received) = oneshot::channel();
         // A task, so that the session is cleaned up if the caller goes away.
         self.0.streams.spawn(call.run(deadline, wanted.lease_ms, reply));
@@ -112,8 +126,9 @@ impl Call {
             () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
             () = reply.closed() => Err(CommandError::Unknown),
         };
-        let has_leases = result.as_ref().is_ok_and(|it| !it.deliveries.is_empty() && !it.is_acknowledged);
-        if reply.send(result).is_err() || !has_leases {
+        let has_leases =
+            result.as_ref().is_ok_and(|(it, _)| !it.deliveries.is_empty() && !it.is_acknowledged);
+        if reply.send(result.map(|(_, encoded)| encoded)).is_err() || !has_leases {
             let detach = self.shard.proposer.propose(Detach { consumer, generation, died: false }.into());
             // If this fails, the leader's session timer ends the session.
             let _ = self.service.0.stopping.run_until_cancelled(detach).await;
@@ -126,27 +141,32 @@ impl Call {
         mut news: mpsc::Receiver<Notification>,
         deadline: Instant,
         lease_ms: u64,
-    ) -> Result<Received, CommandError> {
+    ) -> Result<(Received, Encoded), CommandError> {
+        let nothing = || Ok((Received::default(), ((self.encode)(&Received::default())?, None)));
         let Attached { consumer, generation, settings, .. } = self.attached;
         if self.held()?.is_empty() && tokio::time::timeout_at(deadline, news.recv()).await.is_err() {
-            return Ok(Received::default());
+            return nothing();
         }
         match self.service.propose(&self.context, Credit { consumer, generation, credit: 0, away: 0 }).await {
             // Its queue is gone, for example. The next call reports that.
-            Err(CommandError::Refused(Refusal::UnknownConsumer)) => return Ok(Received::default()),
+            Err(CommandError::Refused(Refusal::UnknownConsumer)) => return nothing(),
             done => done?,
         }
         if lease_ms != 0 && !settings.auto_ack {
             self.settle(&self.held()?, Outcome::Extend, lease_ms).await?;
         }
         let leases = self.held()?;
-        let mut deliveries = self.load(&leases).await?;
+        let ((mut received, mut bytes), permit) =
+            self.service.send_budget().make(|| self.load(&leases)).await?;
         if settings.auto_ack {
             let refused = self.settle(&leases, Outcome::Ack, 0).await?;
-            deliveries.retain(|one| !refused.iter().any(|positions| positions.contains(&one.position)));
+            if !refused.is_empty() {
+                received.deliveries.retain(|one| !refused.iter().any(|range| range.contains(&one.position)));
+                bytes = (self.encode)(&received)?;
+            }
         }
-        self.record(&deliveries);
-        Ok(Received { deliveries, is_acknowledged: settings.auto_ack })
+        self.record(&received.deliveries);
+        Ok((received, (bytes, permit)))
     }
 
     fn held(&self) -> Result<Vec<Lease>, CommandError> {
@@ -177,26 +197,25 @@ impl Call {
         Ok(refused.iter().map(|it| it.first_position..it.first_position + u64::from(it.count)).collect())
     }
 
-    /// Waits while clients have too many unread responses.
-    async fn load(&self, leases: &[Lease]) -> Result<Vec<Delivery>, CommandError> {
-        let load = || {
-            let (now_ms, mut deliveries) = (self.shard.time.now_ms(), Vec::new());
-            for lease in leases {
-                let messages = read::lease_messages(&self.shard.state().read(), lease)?;
-                deliveries.extend(messages.into_iter().map(|leased| Delivery {
-                    position: leased.position,
-                    token: leased.token,
-                    attempt: lease.attempt,
-                    redelivered: lease.redelivered,
-                    published_at_ms: leased.published_at_ms,
-                    lease_left_ms: lease.deadline_ms.saturating_sub(now_ms),
-                    message: leased.message,
-                }));
-            }
-            let bytes = deliveries.iter().map(|one| one.message.len()).sum();
-            Ok::<_, CommandError>((deliveries, bytes))
-        };
-        Ok(self.service.send_budget().make(load).await?.0)
+    /// The messages and their encoding, and its length.
+    fn load(&self, leases: &[Lease]) -> Result<((Received, Bytes), usize), CommandError> {
+        let (now_ms, mut deliveries) = (self.shard.time.now_ms(), Vec::new());
+        for lease in leases {
+            let messages = read::lease_messages(&self.shard.state().read(), lease)?;
+            deliveries.extend(messages.into_iter().map(|leased| Delivery {
+                position: leased.position,
+                token: leased.token,
+                attempt: lease.attempt,
+                redelivered: lease.redelivered,
+                published_at_ms: leased.published_at_ms,
+                lease_left_ms: lease.deadline_ms.saturating_sub(now_ms),
+                message: leased.message,
+            }));
+        }
+        let received = Received { deliveries, is_acknowledged: self.attached.settings.auto_ack };
+        let bytes = (self.encode)(&received)?;
+        let length = bytes.len();
+        Ok(((received, bytes), length))
     }
 
     fn record(&self, deliveries: &[Delivery]) {

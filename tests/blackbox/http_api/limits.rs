@@ -146,3 +146,23 @@ fn idle_followers_do_not_stop_deliveries_and_are_woken() {
     api.ok("DELETE /v1/queues/news", "");
     all_get("UNKNOWN_QUEUE");
 }
+
+/// JSON escapes each byte in six, so two unread responses exceed the send budget although the messages fit.
+#[test]
+fn auto_ack_receive_waits_for_its_response_memory_before_acknowledging() {
+    let (cluster, api) = single(&[], r#"{"auto_ack":true}"#);
+    let receive = || {
+        api.ok(PUBLISH, vec![1; 6_000_000]);
+        open(&cluster.nodes()[0], &head("POST /v1/queues/q/receive", 0))
+    };
+    let unread = receive();
+    assert_eq!(status_line(&unread), "HTTP/1.1 200");
+    let waiting = receive();
+    waiting.set_read_timeout(Some(s(5))).unwrap();
+    assert!(waiting.peek(&mut [0]).is_err(), "{}", status_line(&waiting));
+    assert_eq!(stats(&api)["length"], 1);
+    drop(unread);
+    waiting.set_read_timeout(Some(s(60))).unwrap();
+    assert_eq!(status_line(&waiting), "HTTP/1.1 200");
+    assert_eq!(stats(&api)["length"], 0);
+}

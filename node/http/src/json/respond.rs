@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate_node::http::SHORT_BYTES_MAX;
 use quorate_node::service::Service;
 use quorate_node::service::reason::Reason;
+use quorate_node::service::send_budget::Permit;
 use serde::Serialize;
 
 use crate::problem::{Problem, Result};
@@ -20,15 +21,20 @@ pub fn large_json(service: &Service, value: &impl Serialize) -> Result<Response>
 }
 
 pub fn large(service: &Service, content_type: &'static str, bytes: Bytes) -> Result<Response> {
+    let permit = (bytes.len() > SHORT_BYTES_MAX).then(|| service.send_budget().try_acquire(bytes.len()));
+    Ok(reserved(content_type, bytes, permit.transpose()?))
+}
+
+/// A response that already has its share of the budget.
+pub fn reserved(content_type: &'static str, bytes: Bytes, permit: Option<Permit>) -> Response {
     let head = [(CONTENT_TYPE, content_type.to_owned()), (CONTENT_LENGTH, bytes.len().to_string())];
     if bytes.len() <= SHORT_BYTES_MAX {
-        return Ok((head, bytes).into_response());
+        return (head, bytes).into_response();
     }
-    let permit = service.send_budget().try_acquire(bytes.len())?;
     // In pieces, because the server takes the next one only when the client keeps up.
     let pieces = (0..bytes.len()).step_by(SHORT_BYTES_MAX).map(move |from| {
         let _held = &permit;
         Ok::<_, Infallible>(bytes.slice(from..bytes.len().min(from + SHORT_BYTES_MAX)))
     });
-    Ok((head, Body::from_stream(futures::stream::iter(pieces))).into_response())
+    (head, Body::from_stream(futures::stream::iter(pieces))).into_response()
 }

@@ -5,14 +5,15 @@ use axum::response::Response;
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::reply::LeftHow;
 use quorate_node::service::consume::Delivery as Leased;
-use quorate_node::service::receive::Receive;
+use quorate_node::service::error::CommandError;
+use quorate_node::service::receive::{Receive, Received};
 use serde::{Deserialize, Serialize};
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
-use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{Message, decode};
+use crate::json::{bounded, respond};
 use crate::problem::{Problem, ProblemBody, Result};
 use crate::route::{Route, routes};
 
@@ -83,16 +84,23 @@ async fn receive_from(
     let _counted = caller.count_connection()?;
     let ((queue, subscription), name) = (source.clone(), consumer.unwrap_or_else(|| "http".into()));
     let wanted = Receive { queue, subscription, count, wait_ms, lease_ms, name };
-    let received = caller.service().receive(&caller.context, wanted).await?;
+    let encode = Box::new(move |received: &Received| {
+        let json = deliveries(&source, received).ok().and_then(|all| serde_json::to_vec(&all).ok());
+        json.map(Into::into)
+            .ok_or_else(|| CommandError::Internal("a stored message cannot be decoded".into()))
+    });
+    let (bytes, permit) = caller.service().receive(&caller.context, wanted, encode).await?;
+    Ok(respond::reserved("application/json", bytes, permit))
+}
+
+fn deliveries(source: &(String, String), received: &Received) -> Result<Deliveries> {
     let delivery = |Leased { position, token, attempt, published_at_ms, lease_left_ms, message, .. }| {
         let (queue, subscription) = source.clone();
         let lease = (!received.is_acknowledged).then_some(Lease { queue, subscription, position, token });
         let message = Message::new(position, published_at_ms, decode(message)?);
         Ok(Delivery { lease, token, attempt, lease_left_ms, message })
     };
-    caller.large(&Deliveries {
-        messages: received.deliveries.into_iter().map(delivery).collect::<Result<_>>()?,
-    })
+    Ok(Deliveries { messages: received.deliveries.iter().cloned().map(delivery).collect::<Result<_>>()? })
 }
 
 /// Up to 512 leases.
