@@ -3,7 +3,8 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 
-use super::{BATCH, admin_token, api_of, single, stats, with_token};
+use super::{BATCH, admin_token, api_of, each, single, stats, with_token};
+use crate::harness::frames::{self, DATA, END_HEADERS, HEADERS, frame};
 use crate::harness::{Cluster, Node, s, until};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
@@ -165,4 +166,38 @@ fn auto_ack_receive_waits_for_its_response_memory_before_acknowledging() {
     waiting.set_read_timeout(Some(s(60))).unwrap();
     assert_eq!(status_line(&waiting), "HTTP/1.1 200");
     assert_eq!(stats(&api)["length"], 0);
+}
+
+#[test]
+fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
+    const RST_STREAM: u8 = 3;
+    const END_STREAM: u8 = 1;
+    let cluster = Cluster::start(3, &["--http-hosts", "quorate"]);
+    let api = api_of(&cluster, cluster.leader());
+    api.ok("PUT /v1/queues/q", "");
+    let upload = |stream, flags, body: &str| {
+        let head = frame(HEADERS, END_HEADERS, stream, &frames::headers("/v1/queues/q/messages", &[]));
+        [head, frame(DATA, flags, stream, body.as_bytes())].concat()
+    };
+    let stored = || each(&api.get("/v1/queues/q/messages")["messages"], "body");
+    let mut whole = Vec::new();
+    for node in cluster.nodes() {
+        let mut connection = frames::connect(&node.http_addr).unwrap();
+        // A complete upload after each step shows that the node has read it.
+        for (step, stream) in [(upload(1, 0, "half"), 3), (frame(RST_STREAM, 0, 1, &[0; 4]), 5)] {
+            connection.write_all(&[step, upload(stream, END_STREAM, "whole")].concat()).unwrap();
+            whole.push("whole");
+            until("the complete upload", s(30), || (stored().len() >= whole.len()).then_some(()));
+        }
+    }
+    assert_eq!(stored(), whole);
+}
+
+#[test]
+fn a_write_with_an_unused_quorate_header_is_refused() {
+    let (_cluster, api) = single(&[], "");
+    api.ok(PUBLISH, "order");
+    api.header("Quorate-Namespace: test").call("POST /v1/queues/q/purge", "").fails(400, "quorate-namespace");
+    api.header("Quorate-Ttl-Ms: 100").call("PUT /v1/kv/key", "value").fails(400, "quorate-ttl-ms");
+    assert_eq!(stats(&api)["length"], 1);
 }

@@ -76,7 +76,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
 /// Where the body describes the messages, such headers would be ignored.
 pub fn reject_headers(headers: &HeaderMap) -> Result<()> {
     match headers.keys().find(|name| name.as_str().starts_with(PREFIX)) {
-        Some(name) => Err(Problem::field(name.as_str(), "applies only to a raw body")),
+        Some(name) => Err(Problem::field(name.as_str(), "applies only to a raw body that is published")),
         None => Ok(()),
     }
 }

@@ -4,6 +4,7 @@ use axum::body::HttpBody as _;
 use axum::extract::Request;
 use axum::http::Method;
 
+use crate::extract::raw_message;
 use crate::problem::{Problem, Result};
 
 /// Headers that change what a write does.
@@ -40,6 +41,9 @@ impl Accepts {
         };
         if let Some(name) = CONDITIONS.into_iter().find(is_ignored) {
             return Err(Problem::field(name, "is not supported by this route"));
+        }
+        if !self.headers.iter().any(|known| known.starts_with("Quorate-")) {
+            raw_message::reject_headers(request.headers())?;
         }
         // Some clients send `{}` with every request.
         if !self.has_body && request.body().size_hint().upper().is_none_or(|bytes| bytes > 2) {

@@ -6,6 +6,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use quorate_machine::limits::{HEADER_BYTES_MAX, OWN_HEADER_BYTES_MAX};
 use quorate_machine::message::Header;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Error as _, SeqAccess, Visitor};
@@ -53,7 +54,7 @@ impl Serialize for Headers {
 
 impl<'de> Deserialize<'de> for Headers {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        let mut headers = Vec::new();
+        let (mut headers, mut name_bytes) = (Vec::new(), 0);
         for (name, Values(values)) in bounded::members::<_, _, HEADERS_PARSED_MAX>(input)? {
             for value in values {
                 let (name, value) = match name.strip_suffix(BASE64) {
@@ -62,6 +63,13 @@ impl<'de> Deserialize<'de> for Headers {
                 };
                 if headers.len() == HEADERS_PARSED_MAX {
                     return Err(D::Error::custom("has too many values"));
+                }
+                // Each value gets a copy of the name. The exact limit is checked when it is published.
+                name_bytes += name.len();
+                if name_bytes > HEADER_BYTES_MAX + OWN_HEADER_BYTES_MAX {
+                    return Err(D::Error::custom(format!(
+                        "exceeds {HEADER_BYTES_MAX} bytes including names"
+                    )));
                 }
                 headers.push(Header { name: name.into(), value: Bytes::from(value) });
             }
@@ -98,6 +106,16 @@ impl<'de> Visitor<'de> for Values {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_name_counts_once_for_each_value_while_parsing() {
+        let parse = |values| {
+            let json = serde_json::json!({ "n".repeat(HEADER_BYTES_MAX / 2): vec![""; values] });
+            serde_json::from_str::<Headers>(&json.to_string()).map(|headers| headers.0.len())
+        };
+        assert_eq!(parse(2).unwrap(), 2);
+        assert!(parse(3).unwrap_err().to_string().contains("exceeds 65536 bytes"));
+    }
 
     #[test]
     fn any_headers_survive_a_round_trip() {

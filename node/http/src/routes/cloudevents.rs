@@ -19,7 +19,7 @@ use super::publish::{Published, Raw};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
 use crate::extract::conditions::{single, single_text};
-use crate::extract::{Caller, MessagesBody, Path, parse_json, raw_message};
+use crate::extract::{Caller, MessagesBody, Path, parse_json};
 use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;
 use crate::json::message::json_body;
@@ -65,7 +65,6 @@ struct Batched<'a>(
         (Raw = "*/*"))),
     responses((status = CREATED, description = "Stored.", body = Published))))]
 async fn publish_events(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
-    raw_message::reject_headers(&body.headers)?;
     let messages = match body.media_type().as_str() {
         "application/cloudevents+json" => (vec![structured(parse_json(&body.bytes)?)?], false),
         "application/cloudevents-batch+json" => {
@@ -139,8 +138,8 @@ fn message(attributes: BTreeMap<String, String>, content_type: String, body: Byt
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // A source is a URI reference and has no spaces, so the pair is unambiguous.
-    let mut id = format!("{} {}", required("source")?, required("id")?);
+    // A source is a URI reference. With its spaces encoded, the pair is unambiguous.
+    let mut id = format!("{} {}", required("source")?.replace(' ', "%20"), required("id")?);
     if id.len() > MESSAGE_ID_BYTES_MAX {
         id = quorate_raft::hex(&Sha256::digest(&id));
     }

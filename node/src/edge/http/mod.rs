@@ -1,5 +1,6 @@
 //! The HTTP port: accepts connections, and serves [`health`] and the routes that [`port::Routes`] adds.
 
+mod complete;
 mod head;
 pub mod health;
 pub mod port;
@@ -23,6 +24,7 @@ use tower::ServiceExt as _;
 
 use super::listen::slots::Slots;
 use super::listen::{self, Guarded};
+use complete::Complete;
 use head::Heads;
 
 /// A request's line and headers, which can carry a message's key and headers.
@@ -74,7 +76,7 @@ async fn serve_connection(io: Guarded, router: Router, stop: CancellationToken) 
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
         let handling = heads.complete(request.version());
-        let response = router.clone().oneshot(request);
+        let response = router.clone().oneshot(Complete::require(request));
         async move {
             let _handling = handling;
             Ok::<_, Infallible>(response.await.unwrap_or_else(|never| match never {}))
