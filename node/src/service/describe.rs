@@ -112,7 +112,9 @@ impl Describe for Overload {
         let of = |message: &str| Description::new(Reason::Overloaded, message);
         match self {
             Self::Waiting => of("too many requests are in flight on this node"),
-            Self::Watches => of("too many key watches on this node").action("watch fewer keys at once"),
+            Self::Watches => {
+                of("too many key watches or queue followers on this node").action("open fewer at once")
+            }
             Self::MemberChanges => of("too many membership changes are pending"),
             Self::IdempotencyKeys => {
                 of("the namespace's key-value store is too full for more idempotency keys")

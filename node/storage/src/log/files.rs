@@ -13,6 +13,7 @@ use quorate_simpoint::{Bug, planted};
 use super::batch::Buffer;
 use super::free_space::LogSpace;
 use super::live::Live;
+use super::open_files::OpenFiles;
 use super::segment::{BLOCK, Cache, Segment};
 use crate::error::Error;
 use crate::map::Failure;
@@ -62,6 +63,7 @@ impl SegmentSize {
 /// See the module.
 pub(crate) struct Files {
     pub dir: PathBuf,
+    pub open: OpenFiles,
     pub live: Arc<RwLock<Live>>,
     pub room: Arc<LogSpace>,
     /// Segments without anything that is needed.
@@ -80,7 +82,18 @@ pub(crate) struct Files {
 impl Files {
     /// Without any segment.
     pub fn new(dir: PathBuf, live: Arc<RwLock<Live>>, room: Arc<LogSpace>, size: SegmentSize) -> Files {
-        Files { dir, live, room, size, free: Vec::new(), named: 0, torn: None, steady_bytes: 0, lacking: 0 }
+        Files {
+            dir,
+            open: OpenFiles::default(),
+            live,
+            room,
+            size,
+            free: Vec::new(),
+            named: 0,
+            torn: None,
+            steady_bytes: 0,
+            lacking: 0,
+        }
     }
 
     /// Sees to it that so many bytes fit behind what is written, and the segment's summary behind them. What
@@ -218,13 +231,14 @@ impl Files {
         self.lacking = self.lacking.saturating_sub(1);
         let len = self.next_len()?.max(bytes);
         self.named += 1;
-        let segment = Segment::create(&self.dir, self.named, len).map_err(|error| match error.kind() {
-            _ if is_full(&error) => Failure::DiskFull,
-            ErrorKind::NotFound => {
-                Failure::Fatal(Error::Gone { path: self.dir.clone(), what: "it is missing".into() })
-            }
-            _ => Failure::Fatal(Error::io("creating a segment in", &self.dir, &error)),
-        })?;
+        let segment =
+            Segment::create(&self.dir, self.named, len, &self.open).map_err(|error| match error.kind() {
+                _ if is_full(&error) => Failure::DiskFull,
+                ErrorKind::NotFound => {
+                    Failure::Fatal(Error::Gone { path: self.dir.clone(), what: "it is missing".into() })
+                }
+                _ => Failure::Fatal(Error::io("creating a segment in", &self.dir, &error)),
+            })?;
         self.free.push(Arc::new(segment));
         self.room.note_chore();
         self.note();
@@ -275,5 +289,5 @@ fn failure(segment: &Segment, error: &std::io::Error) -> Failure {
     if is_full(error) {
         return Failure::DiskFull;
     }
-    Failure::Fatal(Error::io("writing", segment.path(), error))
+    Failure::Fatal(segment.error("writing", error))
 }

@@ -19,6 +19,7 @@ mod index;
 mod job;
 mod live;
 mod memory;
+mod open_files;
 mod options;
 mod pages;
 mod read;
@@ -94,14 +95,16 @@ impl Log {
             return Err(amnesia("log/ is missing"));
         }
         let lock = claim::claim(&path, &identity)?;
-        let Recovered { live, free, named, chain, shards, torn } = recover::recover(&path, seed(&identity))?;
+        let open = open_files::OpenFiles::default();
+        let Recovered { live, free, named, chain, shards, torn } =
+            recover::recover(&path, seed(&identity), &open)?;
         if identity.voted && live.last().is_none() {
             return Err(amnesia("the log directory contains no entries"));
         }
         let room = Arc::new(LogSpace::new(path.clone(), options.max_bytes, runner));
         let live = Arc::new(RwLock::new(live));
         let empty = Files::new(path, Arc::clone(&live), Arc::clone(&room), options.segment);
-        let files = Files { free, named, torn, steady_bytes: options.steady_bytes, ..empty };
+        let files = Files { open, free, named, torn, steady_bytes: options.steady_bytes, ..empty };
         files.note();
         let shards = shards.into_iter().map(|(id, shelf)| (id, Arc::new(Shard::new(id, shelf)))).collect();
         let core = Arc::new(Core {

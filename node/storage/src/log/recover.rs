@@ -14,6 +14,7 @@ use super::batch::{Chain, Found, Window};
 use super::head::Head;
 use super::index::Index;
 use super::live::Live;
+use super::open_files::OpenFiles;
 use super::record::{self, damaged};
 use super::segment::Segment;
 use super::summary::{self, Summary};
@@ -44,8 +45,8 @@ pub(crate) struct Recovered {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
-pub(crate) fn recover(dir: &Path, seed: u64) -> Result<Recovered, Error> {
-    let Survey { used: mut numbered, mut free, named } = survey(dir, seed)?;
+pub(crate) fn recover(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Recovered, Error> {
+    let Survey { used: mut numbered, mut free, named } = survey(dir, seed, open)?;
     let last = numbered.last_key_value().map_or(0, |(number, _)| *number);
     let first = (0..=last).rev().take_while(|number| numbered.contains_key(number)).last().unwrap_or(last);
     let run = numbered.split_off(&first);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 
+use super::open_files::{OPEN_SEGMENTS_MAX, OpenFiles};
 use super::segment::BLOCK;
 use super::*;
 use crate::testing::{Quick, id, member, record, runtime};
@@ -87,7 +88,8 @@ fn lost_write_at_segment_start_is_reported_as_corruption() {
 #[test]
 fn first_batch_is_erased_before_a_segment_is_reused() {
     let tmp = tempfile::tempdir().unwrap();
-    let used = Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES).unwrap());
+    let used =
+        Arc::new(segment::Segment::create(tmp.path(), 1, SEGMENT_BYTES, &OpenFiles::default()).unwrap());
     used.write(0, &[7; BLOCK as usize], segment::Cache::Keep).unwrap();
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size) = (tmp.path().to_owned(), SegmentSize::of(0));
@@ -100,7 +102,9 @@ fn first_batch_is_erased_before_a_segment_is_reused() {
 #[test]
 fn small_free_segments_are_replaced_to_fit_a_large_batch() {
     let tmp = tempfile::tempdir().unwrap();
-    let short = |number| Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES).unwrap());
+    let short = |number| {
+        Arc::new(segment::Segment::create(tmp.path(), number, SEGMENT_BYTES, &OpenFiles::default()).unwrap())
+    };
     let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
     let (dir, size, free) = (tmp.path().to_owned(), SegmentSize::of(0), (1..=3).map(short).collect());
     let room = Arc::new(LogSpace::new(dir.clone(), 3 * SEGMENT_BYTES, &runner));
@@ -171,5 +175,45 @@ proptest! {
             let found = life(tmp.path(), async |log| log.read(log.first(), ALL, ALL).unwrap()).unwrap();
             prop_assert!(found == kept, "{} of {} records in term {term}", found.len(), kept.len());
         }
+    }
+}
+
+fn descriptors_in(dir: &Path) -> usize {
+    let targets = fs::read_dir("/proc/self/fd").unwrap().filter_map(|fd| fs::read_link(fd.ok()?.path()).ok());
+    targets.filter(|path| path.starts_with(dir) && path.to_string_lossy().contains("segment-")).count()
+}
+
+#[test]
+fn a_long_log_is_written_reopened_and_read_with_few_descriptors() {
+    let tmp = tempfile::tempdir().unwrap();
+    let count = 3 * OPEN_SEGMENTS_MAX as u64;
+    let write = async |log: &ShardLog| {
+        for index in 0..count {
+            append(log, record(1, index, 80_000)).await;
+        }
+        descriptors_in(tmp.path())
+    };
+    let read = async |log: &ShardLog| {
+        assert!(
+            log.read(0, count, ALL).unwrap().into_iter().eq((0..count).map(|index| record(1, index, 80_000)))
+        );
+        descriptors_in(tmp.path())
+    };
+    for open in [life(tmp.path(), write).unwrap(), life(tmp.path(), read).unwrap()] {
+        assert!((1..=2 * OPEN_SEGMENTS_MAX).contains(&open), "{open}");
+    }
+    assert!(files(tmp.path()).len() as u64 >= count);
+}
+
+#[test]
+fn a_closed_segment_is_readable_after_removal_but_not_after_replacement() {
+    let (tmp, open) = (tempfile::tempdir().unwrap(), OpenFiles::default());
+    let create = |number| segment::Segment::create(tmp.path(), number, BLOCK, &open).unwrap();
+    let segments: Vec<_> = (0..3 + OPEN_SEGMENTS_MAX as u64).map(create).collect();
+    segments[0].remove().unwrap();
+    assert_eq!(segments[0].read(BLOCK, 4).unwrap(), b"QSEG");
+    fs::rename(segments[2].path(), segments[1].path()).unwrap();
+    for segment in &segments[1..3] {
+        assert!(matches!(segment.read(0, 4), Err(Error::Gone { .. })));
     }
 }

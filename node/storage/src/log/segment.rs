@@ -9,13 +9,16 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use twox_hash::XxHash3_64;
 
+use super::open_files::{FileId, Handles, OpenFiles, synced};
 use crate::error::Error;
 use crate::preallocate::reserve;
 
@@ -43,10 +46,10 @@ pub(crate) enum Cache {
 #[derive(Debug)]
 pub(crate) struct Segment {
     path: PathBuf,
-    /// What is written is on disk when the write returns.
-    file: File,
-    /// The same past the page cache, where the file system has that.
-    direct: Option<File>,
+    id: FileId,
+    open: OpenFiles,
+    /// Set when the file is deleted, for readers that still hold the segment.
+    removed: Mutex<Option<Arc<Handles>>>,
     /// Bytes for batches.
     pub len: u64,
     /// Up to here every block was written before.
@@ -58,9 +61,10 @@ impl Segment {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if it is not as long as it was made, [`Error::NewerFormat`], [`Error::Disk`].
-    pub fn open(path: &Path) -> Result<Segment, Error> {
+    pub fn open(path: &Path, open: &OpenFiles) -> Result<Segment, Error> {
         let failed = |e: io::Error| Error::io("opening", path, &e);
-        let file = synced(path, 0).map_err(failed)?;
+        let handles = open.open(path).map_err(failed)?;
+        let file = &handles.file;
         let whole = file.metadata().map_err(failed)?.len();
         let bad =
             || Error::corrupt(path.display().to_string(), "its length differs from the recorded length");
@@ -78,13 +82,33 @@ impl Segment {
         if end[8..16] != whole.to_le_bytes() {
             return Err(bad());
         }
-        let direct = direct(path);
-        Ok(Segment { path: path.to_owned(), file, direct, len, written: AtomicU64::new(0) })
+        Ok(Self::new(path.to_owned(), handles.id, len, open))
+    }
+
+    fn new(path: PathBuf, id: FileId, len: u64, open: &OpenFiles) -> Segment {
+        Segment { path, id, open: open.clone(), removed: Mutex::default(), len, written: AtomicU64::new(0) }
+    }
+
+    fn handles(&self) -> io::Result<Arc<Handles>> {
+        // Held while the file is opened, so that it cannot be deleted in between.
+        let removed = self.removed.lock();
+        removed.clone().map_or_else(|| self.open.get(&self.path, self.id), Ok)
+    }
+
+    /// The error for a failed operation on the file.
+    pub fn error(&self, what: &str, error: &io::Error) -> Error {
+        match error.kind() {
+            io::ErrorKind::NotFound => Error::Gone {
+                path: self.path.parent().unwrap_or(&self.path).into(),
+                what: format!("{}: {error}", self.path.display()),
+            },
+            _ => Error::io(what, &self.path, error),
+        }
     }
 
     /// Makes the segment with this number in `dir`, with `len` bytes for batches. The volume gives all of its
     /// blocks, or none.
-    pub fn create(dir: &Path, number: u64, len: u64) -> io::Result<Segment> {
+    pub fn create(dir: &Path, number: u64, len: u64, open: &OpenFiles) -> io::Result<Segment> {
         let path = dir.join(format!("{PREFIX}{number}"));
         let new = dir.join(format!("{PREFIX}{number}{NEW}"));
         File::create(&new)?;
@@ -96,7 +120,8 @@ impl Segment {
         if !planted(Bug::SegmentNameNotSynced) {
             File::open(dir)?.sync_all()?;
         }
-        Ok(Segment { file: synced(&path, 0)?, direct: direct(&path), path, len, written: AtomicU64::new(0) })
+        let id = open.open(&path)?.id;
+        Ok(Self::new(path, id, len, open))
     }
 
     fn fill(new: &Path, len: u64) -> io::Result<()> {
@@ -134,24 +159,25 @@ impl Segment {
     /// Writes whole blocks; they are on disk when this returns.
     pub fn write(&self, at: u64, blocks: &[u8], cache: Cache) -> io::Result<()> {
         self.written.fetch_max(at + blocks.len() as u64, Ordering::Relaxed);
-        if let Some(direct) = self.direct.as_ref().filter(|_| cache == Cache::Bypass) {
+        let handles = self.handles()?;
+        if let Some(direct) = handles.direct.as_ref().filter(|_| cache == Cache::Bypass) {
             match direct.write_all_at(blocks, at) {
                 // Some file systems take the flag and no such write.
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput => {}
                 done => return done,
             }
         }
-        self.file.write_all_at(blocks, at)
+        handles.file.write_all_at(blocks, at)
     }
 
     /// No batch begins there any more; on disk when this returns.
     pub fn erase(&self, at: u64) -> io::Result<()> {
-        self.file.write_all_at(&[0; BLOCK as usize], at)
+        self.handles()?.file.write_all_at(&[0; BLOCK as usize], at)
     }
 
     /// Writes blocks at the end, which are on disk when this returns.
     pub fn write_end(&self, blocks: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(blocks, self.len - blocks.len() as u64)
+        self.handles()?.file.write_all_at(blocks, self.len - blocks.len() as u64)
     }
 
     /// Reads `len` bytes.
@@ -160,7 +186,9 @@ impl Segment {
     /// [`Error::Disk`].
     pub fn read(&self, at: u64, len: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![0; len];
-        self.file.read_exact_at(&mut bytes, at).map_err(|e| Error::io("reading", &self.path, &e))?;
+        self.handles()
+            .and_then(|open| open.file.read_exact_at(&mut bytes, at))
+            .map_err(|e| self.error("reading", &e))?;
         Ok(bytes)
     }
 
@@ -169,22 +197,26 @@ impl Segment {
     /// # Errors
     /// [`Error::Disk`].
     pub fn read_blocks(&self, at: u64, blocks: &mut [u8]) -> Result<(), Error> {
-        if self.direct.as_ref().is_some_and(|direct| direct.read_exact_at(blocks, at).is_ok()) {
+        let handles = self.handles().map_err(|e| self.error("opening", &e))?;
+        if handles.direct.as_ref().is_some_and(|direct| direct.read_exact_at(blocks, at).is_ok()) {
             return Ok(());
         }
-        self.file.read_exact_at(blocks, at).map_err(|e| Error::io("reading", &self.path, &e))
+        handles.file.read_exact_at(blocks, at).map_err(|e| Error::io("reading", &self.path, &e))
     }
 
     /// The first block from that at `from` on which may have been written. The blocks between read as zeros.
     pub fn next_written(&self, from: u64) -> Option<u64> {
-        let data = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(from)).unwrap_or(from);
+        let seek = |open: Arc<Handles>| Ok(rustix::fs::seek(&open.file, rustix::fs::SeekFrom::Data(from))?);
+        let data = self.handles().and_then(seek).unwrap_or(from);
         Some(data.max(from) / BLOCK * BLOCK).filter(|at| *at < self.len)
     }
 
     /// Forgets what the page cache has of it, so that the disk itself is read again.
     pub fn forget_cached(&self) {
         #[cfg(target_os = "linux")]
-        if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
+        if let Ok(open) = self.handles()
+            && let Err(error) = rustix::fs::fadvise(&open.file, 0, None, rustix::fs::Advice::DontNeed)
+        {
             tracing::debug!(%error, path = %self.path.display(), "failed to drop the page cache");
         }
     }
@@ -194,12 +226,15 @@ impl Segment {
     /// # Errors
     /// [`Error::Disk`].
     pub fn remove(&self) -> Result<(), Error> {
+        let handles = self.handles().map_err(|e| self.error("removing", &e))?;
+        *self.removed.lock() = Some(handles);
+        self.open.close(self.id);
         fs::remove_file(&self.path).map_err(|e| Error::io("removing", &self.path, &e))
     }
 
     /// Whether writes can bypass the page cache.
     pub fn is_direct(&self) -> bool {
-        self.direct.is_some()
+        self.handles().is_ok_and(|open| open.direct.is_some())
     }
 
     /// Where it is.
@@ -227,16 +262,4 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<(u64, PathBuf)>, Error> {
     }
     found.sort_unstable();
     Ok(found)
-}
-
-fn synced(path: &Path, flags: i32) -> io::Result<File> {
-    File::options().read(true).write(true).custom_flags(libc::O_DSYNC | flags).open(path)
-}
-
-/// `None` where there is no such thing.
-fn direct(path: &Path) -> Option<File> {
-    #[cfg(target_os = "linux")]
-    return synced(path, libc::O_DIRECT).ok();
-    #[cfg(not(target_os = "linux"))]
-    return None;
 }

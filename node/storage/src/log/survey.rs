@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::batch::{Link, Window};
+use super::open_files::OpenFiles;
 use super::segment::{self, Segment};
 use super::summary::{self, Summary};
 use crate::error::Error;
@@ -44,11 +45,11 @@ pub(crate) struct Survey {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
-pub(crate) fn survey(dir: &Path, seed: u64) -> Result<Survey, Error> {
+pub(crate) fn survey(dir: &Path, seed: u64, open: &OpenFiles) -> Result<Survey, Error> {
     let (mut survey, mut claims) = (Survey::default(), Vec::new());
     for (name, path) in segment::list(dir)? {
         survey.named = survey.named.max(name);
-        let segment = Arc::new(Segment::open(&path)?);
+        let segment = Arc::new(Segment::open(&path, open)?);
         match Window::new(&segment).claim()? {
             Some((number, begins)) => {
                 let summary = summary::read(&segment, number, seed)?;

@@ -1,0 +1,72 @@
+//! Keeps only the most recently used segment files open, so that descriptors do not grow with the backlog.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// Each has up to two descriptors.
+pub(super) const OPEN_SEGMENTS_MAX: usize = 16;
+
+/// Device and inode.
+pub(super) type FileId = (u64, u64);
+
+/// The descriptors of a segment. Writes are synchronous, so closing them loses neither data nor an error.
+#[derive(Debug)]
+pub(super) struct Handles {
+    pub id: FileId,
+    pub file: File,
+    /// Bypasses the page cache, where the file system can.
+    pub direct: Option<File>,
+}
+
+/// The open files of a log, the most recently used last. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OpenFiles(Arc<Mutex<Vec<Arc<Handles>>>>);
+
+impl OpenFiles {
+    pub(super) fn open(&self, path: &Path) -> io::Result<Arc<Handles>> {
+        let file = synced(path, 0)?;
+        let metadata = file.metadata()?;
+        let handles = Arc::new(Handles { id: (metadata.dev(), metadata.ino()), file, direct: direct(path) });
+        let mut open = self.0.lock();
+        if open.len() == OPEN_SEGMENTS_MAX {
+            open.remove(0);
+        }
+        open.push(Arc::clone(&handles));
+        Ok(handles)
+    }
+
+    /// Reopens the file if it was closed. Another file at its path counts as missing.
+    pub(super) fn get(&self, path: &Path, id: FileId) -> io::Result<Arc<Handles>> {
+        {
+            let mut open = self.0.lock();
+            if let Some(at) = open.iter().rposition(|handles| handles.id == id) {
+                open[at..].rotate_left(1);
+                return Ok(Arc::clone(&open[open.len() - 1]));
+            }
+        }
+        let replaced = || io::Error::new(io::ErrorKind::NotFound, "it was replaced");
+        Some(self.open(path)?).filter(|handles| handles.id == id).ok_or_else(replaced)
+    }
+
+    /// A deleted file keeps its disk space while it is open.
+    pub(super) fn close(&self, id: FileId) {
+        self.0.lock().retain(|handles| handles.id != id);
+    }
+}
+
+pub(super) fn synced(path: &Path, flags: i32) -> io::Result<File> {
+    File::options().read(true).write(true).custom_flags(libc::O_DSYNC | flags).open(path)
+}
+
+/// `None` where there is no such thing.
+fn direct(path: &Path) -> Option<File> {
+    #[cfg(target_os = "linux")]
+    return synced(path, libc::O_DIRECT).ok();
+    #[cfg(not(target_os = "linux"))]
+    return None;
+}
