@@ -11,8 +11,6 @@ use crate::harness::root;
 use crate::harness::{Command, Dev, Postgres};
 
 const LINES_MAX: usize = 80;
-/// Builds all of them, as the tests are built.
-const BUILD: &str = "cargo test --workspace --no-run, or `cargo xtask full` for outbox";
 
 /// A program, and what it says about itself.
 pub struct Example {
@@ -36,9 +34,28 @@ pub fn all() -> Vec<Example> {
     paths.into_iter().map(read).collect()
 }
 
-/// The program that cargo built of an example, beside the tests; never one that is older than what it is made
-/// of.
+/// An example's program. Plain `cargo test` does not build the client's examples, so this does if necessary.
 pub fn built(name: &str) -> PathBuf {
+    current(name).unwrap_or_else(|| {
+        let packages = match name {
+            OUTBOX => "--package quorate-client --features postgres-example",
+            _ => "--workspace --exclude xtask",
+        };
+        let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+        let mut cargo = std::process::Command::new(env!("CARGO"));
+        cargo.args(["build", "--locked", "--profile", profile, "--example", name]).args(packages.split(' '));
+        // Cargo sets these for the test. Build scripts that watch them would run again.
+        let own = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
+        for (key, _) in std::env::vars().filter(|(key, _)| own.iter().any(|own| key.starts_with(own))) {
+            cargo.env_remove(key);
+        }
+        assert!(cargo.current_dir(root()).status().expect("cargo runs").success(), "building {name} failed");
+        current(name).expect("cargo has built it")
+    })
+}
+
+/// The same, unless it is missing or older than its sources.
+fn current(name: &str) -> Option<PathBuf> {
     let tests = std::env::current_exe().expect("a test has a path");
     let examples =
         tests.parent().and_then(Path::parent).expect("the directory of the build").join("examples");
@@ -51,11 +68,7 @@ pub fn built(name: &str) -> PathBuf {
         sources.split_whitespace().skip(1).map(|path| path.replace('\0', " ").into()).collect();
     let own = format!("{name}.rs");
     let fresh = |source: &PathBuf| changed(source).is_ok_and(|changed| changed <= built);
-    assert!(
-        sources.iter().any(|source| source.ends_with(&own)) && sources.iter().all(fresh),
-        "the example {name} is not built, or was changed since: {BUILD}"
-    );
-    program
+    (sources.iter().any(|source| source.ends_with(&own)) && sources.iter().all(fresh)).then_some(program)
 }
 
 impl Example {

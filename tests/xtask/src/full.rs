@@ -11,13 +11,11 @@ use crate::{clients, fuzz, lint, tools};
 
 type Step = (&'static str, fn() -> bool);
 
-const OUTBOX_EXAMPLE: &str = "build --locked -p quorate-client --example outbox --features postgres-example";
-
 const STEPS: [Step; 13] = [
     ("lints", lint::everything_else),
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
-    ("product", || cargo(OUTBOX_EXAMPLE, &[]) && ignored(PRODUCT)),
+    ("product", || ignored(PRODUCT)),
     ("conformance", || clients::build() && clients::check(clients::CONFORMANCE, "full")),
     ("amqp", || clients::build() && clients::check(clients::AMQP, "full")),
     ("kubernetes", || clients::build() && clients::check(clients::KUBERNETES, "test")),

@@ -31,9 +31,9 @@ pub fn test() -> bool {
         return false;
     }
     let product = || {
-        // Only nextest leaves them out.
+        // Only nextest leaves them out. They are selected by name, because `--doc` would rebuild the node.
         let doc_tests =
-            !has_nextest() || step("doc tests", || cargo_tests(&format!("test --doc {PACKAGES}")));
+            !has_nextest() || step("doc tests", || cargo_tests(&format!("test --quiet {PACKAGES} -- .rs")));
         doc_tests & tests("product tests", PRODUCT, "--exclude quorate-chart-tests")
     };
     let short = format!("-- {}", SHORT_SIMULATIONS.join(" "));
