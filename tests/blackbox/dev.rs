@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 
+use crate::harness::curl::Curl;
 use crate::harness::network::{Network, address};
 use crate::harness::{Command, Dev, ports};
 
@@ -36,9 +37,9 @@ fn dev_and_bench_warn_about_an_unoptimised_build() {
 #[test]
 fn listen_beyond_loopback_needs_authentication_or_a_flag() {
     // Without the check, the data directory would stop the start before anything listens.
-    for ip in ["0.0.0.0", "::"] {
+    for ip in ["0.0.0.0", "::", "[::]"] {
         let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
-        dev.run().fails(2, &[ip, "--secure", "--insecure"]);
+        dev.run().fails(2, &["refusing to listen", "--secure", "--insecure"]);
     }
 }
 
@@ -62,11 +63,20 @@ fn listen_moves_the_client_ports_and_keeps_the_data() {
 fn listen_on_all_addresses_serves_clients_but_not_peers() {
     Network::around(|_| {
         let scratch = tempfile::tempdir().unwrap();
-        let dev = Dev::start(3, &["--ephemeral", "--listen", "0.0.0.0", "--insecure"], scratch.path());
+        let dev = Dev::start(
+            3,
+            &["--ephemeral", "--listen", "0.0.0.0", "--insecure", "--http-hosts", "broker"],
+            scratch.path(),
+        );
         let host = address(crate::harness::network::CLIENTS);
         Command::new(&dev.endpoints.replace("127.0.0.1", &host), &["queue", "create", "orders"]).run().ok();
         assert!(curl(&format!("{}v1/queues", dev.console().replace("127.0.0.1", &host))).contains("orders"));
         let port: u16 = dev.endpoints.rsplit(':').next().unwrap().parse().unwrap();
         assert!(TcpStream::connect((host, port + 1)).is_err());
+        let api = Curl::new(&dev.console());
+        let statuses =
+            ["Host: broker", "Host: other"].map(|host| api.header(host).call("GET v1/queues", "").status);
+        assert_eq!(statuses, [200, 403]);
+        assert!(dev.interrupt().stderr.contains("listening on 0.0.0.0 without TLS"));
     });
 }

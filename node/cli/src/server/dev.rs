@@ -55,15 +55,24 @@ pub struct Args {
     #[arg(long)]
     secure: bool,
     /// IP address for clients, HTTP and AMQP, such as 0.0.0.0 in a container. An address beyond loopback
-    /// needs --secure or --insecure
-    #[arg(long, value_name = "IP", default_value_t = LOOPBACK)]
+    /// needs --secure or --insecure. Certificates cover localhost and this address, so with --secure give the
+    /// one that clients use
+    #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = ip)]
     listen: IpAddr,
-    /// Allow --listen beyond loopback without TLS and authentication: anyone who can connect has full access
+    /// Allow --listen beyond loopback without TLS. Until there are users, anyone who connects has full access
     #[arg(long, conflicts_with = "secure")]
     insecure: bool,
+    /// Host names under which a cluster without users answers HTTP requests, besides localhost and addresses
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    http_hosts: Vec<String>,
     /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
+}
+
+fn ip(text: &str) -> Result<IpAddr, &'static str> {
+    let problem = "expected an IP address such as 0.0.0.0 or ::1; --port-base sets the ports";
+    if text == "localhost" { Ok(LOOPBACK) } else { text.trim_matches(['[', ']']).parse().or(Err(problem)) }
 }
 
 impl Args {
@@ -80,6 +89,9 @@ impl Args {
                 "choose a port with --port-base, or leave out --listen",
             ));
         }
+        if self.insecure && !self.listen.is_loopback() {
+            warn(&format!("listening on {} without TLS; until there are users, access is open", self.listen));
+        }
         Ok(())
     }
 
@@ -94,7 +106,9 @@ struct Ephemeral(PathBuf);
 
 impl Drop for Ephemeral {
     fn drop(&mut self) {
-        if let Err(e) = std::fs::remove_dir_all(&self.0) {
+        if let Err(e) = std::fs::remove_dir_all(&self.0)
+            && self.0.exists()
+        {
             warn(&format!("failed to remove {}: {e}", self.0.display()));
         }
     }
@@ -202,8 +216,11 @@ fn wrong_log(e: Invalid) -> Failure {
 /// As for `serve`, but the advice names the ports, since no addresses were given.
 fn dev_not_started(e: &StartError) -> Failure {
     match e {
-        StartError::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrNotAvailable => {
-            Failure::new(e.to_string(), "give --listen an address of this host")
+        StartError::Listen { addr, source, .. } if source.kind() == std::io::ErrorKind::AddrNotAvailable => {
+            Failure::new(
+                format!("cannot listen on {addr}: {source}"),
+                "give --listen an address of this host",
+            )
         }
         StartError::Listen { what: "AMQP", .. } => Failure::new(
             e.to_string(),
@@ -230,6 +247,8 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         config.peer_addr = addr(LOOPBACK, ports[1]);
         config.http_addr = addr(args.listen, ports[2]);
         config.insecure = args.insecure;
+        // Never empty: a container's port is often published on loopback, where DNS rebinding reaches it.
+        config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
         config.bootstrap = bootstrap.clone();
         config
     };
