@@ -1,5 +1,5 @@
-//! Implements the simulation hooks in node and client code: `buggify` decisions, injected bugs, reports of
-//! applied entries, and CPU and memory accounting.
+//! Implements the test hooks in the product's code: it decides when to inject rare behaviour or a deliberate
+//! bug, and records memory use and applied entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

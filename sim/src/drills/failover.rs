@@ -1,4 +1,4 @@
-//! Bounds the pause that clients see when the leader goes away (P8), in simulated time.
+//! Tests how soon clients can publish again after the leader crashes, loses power or shuts down.
 
 use std::cell::Cell;
 use std::rc::Rc;

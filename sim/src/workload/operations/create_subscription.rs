@@ -1,4 +1,4 @@
-//! Creates a subscription. The log replay checks the result.
+//! Creates a subscription and records the call. Its result is checked later against the reference model.
 
 use quorate_client::{Start, SubscriptionSettings};
 
