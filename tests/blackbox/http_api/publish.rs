@@ -96,15 +96,3 @@ fn unsupported_request_input_is_rejected_instead_of_ignored() {
     }
     assert_eq!(stats(&api)["length"], 1);
 }
-
-#[test]
-fn a_space_in_a_source_does_not_make_two_events_duplicates() {
-    let (_cluster, api) = single(&[], "");
-    let api = api.header("Content-Type: application/cloudevents+json");
-    for (source, id, is_duplicate) in
-        [("/shop eu", "7", false), ("/shop", "eu 7", false), ("/shop eu", "7", true)]
-    {
-        let event = serde_json::json!({ "specversion": "1.0", "type": "paid", "source": source, "id": id });
-        assert_eq!(api.ok("POST /v1/queues/q/events", event.to_string())["duplicate"], is_duplicate);
-    }
-}

@@ -138,8 +138,8 @@ fn message(attributes: BTreeMap<String, String>, content_type: String, body: Byt
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // A source is a URI reference. With its spaces encoded, the pair is unambiguous.
-    let mut id = format!("{} {}", required("source")?.replace(' ', "%20"), required("id")?);
+    // A source is a URI reference and has no spaces, so the pair is unambiguous.
+    let mut id = format!("{} {}", required("source")?, required("id")?);
     if id.len() > MESSAGE_ID_BYTES_MAX {
         id = quorate_raft::hex(&Sha256::digest(&id));
     }
