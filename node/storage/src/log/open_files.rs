@@ -49,8 +49,12 @@ impl OpenFiles {
                 return Ok(Arc::clone(&open[open.len() - 1]));
             }
         }
-        let replaced = || io::Error::new(io::ErrorKind::NotFound, "it was replaced");
-        Some(self.open(path)?).filter(|handles| handles.id == id).ok_or_else(replaced)
+        let handles = self.open(path)?;
+        if handles.id != id {
+            self.close(handles.id);
+            return Err(io::Error::new(io::ErrorKind::NotFound, "it was replaced"));
+        }
+        Ok(handles)
     }
 
     /// A deleted file keeps its disk space while it is open.
