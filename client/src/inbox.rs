@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn every_accepted_command_is_received() {
+    async fn closing_the_channel_loses_no_command_that_was_sent_successfully() {
         for _ in 0..3000 {
             #[expect(clippy::disallowed_methods, reason = "it is closed at once")]
             let (commands, mut inbox) = tokio::sync::mpsc::unbounded_channel();

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_reply_key_gets_a_reply() {
+    fn message_expects_a_reply_only_if_its_reply_to_header_has_the_reply_prefix() {
         let asks =
             |key: &'static str| Delivery::<u8>::by_hand(Message::new(1).header(REPLY_TO, key)).wants_reply();
         assert!(asks("reply/1f") && !asks("order/7/paid") && !asks("replyx"));

@@ -47,7 +47,7 @@ fn numbers(cluster: &Cluster) -> [u64; 3] {
 }
 
 #[test]
-fn backup_under_load_keeps_confirmed_writes_and_counters_stay_monotonic() {
+fn restoring_a_backup_taken_under_load_keeps_confirmed_writes_and_reuses_no_ids() {
     let mut cluster = Cluster::start(3, &[]);
     for name in ["left", "right", "fenced"] {
         cluster.quorate(&["queue", "create", name]).ok();
@@ -212,7 +212,7 @@ fn new_cluster_starts_from_a_scheduled_s3_backup() {
 }
 
 #[test]
-fn node_expecting_a_backup_does_not_join_an_empty_cluster() {
+fn node_configured_to_restore_a_backup_does_not_join_an_empty_cluster() {
     let mut cluster = Cluster::prepare(2, &[]);
     cluster.node(1).set_env(vec![("QUORATE_RESTORE_FROM".into(), "monday.backup".into())]);
     cluster.node(0).start();
@@ -236,7 +236,7 @@ fn a_scheduled_backup_that_fails_is_counted_and_tried_again() {
 
 /// Backups outlive programs. `tests/blackbox/golden/` keeps one of each version: none is ever written again.
 #[test]
-fn a_backup_of_the_first_version_is_restored() {
+fn backup_in_format_version_1_can_be_restored() {
     let mut cluster = Cluster::prepare(1, &[]);
     let file = root().join("tests/blackbox/golden/v1.backup").display().to_string();
     cluster.quorate(&["cluster", "restore", &file, "--data-dir", &dir_of(&cluster, 0)]).ok();

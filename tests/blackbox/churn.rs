@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 /// the state its pages.
 #[test]
 #[ignore = "full tier: slow"]
-fn files_stop_growing_under_churn() {
+fn disk_usage_stops_growing_under_steady_publishing_and_consuming() {
     let cluster = Cluster::start(1, &["--log-bytes-max", "8MiB"]);
     let dir = &cluster.nodes()[0].data_dir;
     let used = |part: &str| {

@@ -78,7 +78,7 @@ fn a_slow_reader_gets_each_message_once() {
 
 /// Whoever only looks holds what it sees, and gives it back.
 #[tokio::test]
-async fn inspecting_messages_does_not_park_them() {
+async fn inspecting_messages_does_not_dead_letter_them() {
     let cluster = TestCluster::start().await;
     let command = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args);
     command(&["queue", "create", "q", "--lease", "6s", "--max-attempts", "1"]).run().ok();
@@ -166,7 +166,7 @@ fn long_names_are_rejected_immediately_and_truncated_in_the_error() {
 
 /// A time to live of zero is refused, or means never: nothing that was taken with it goes.
 #[tokio::test]
-async fn accepted_zero_ttl_never_expires_messages_or_keys() {
+async fn zero_ttl_is_either_rejected_or_means_no_expiry() {
     let cluster = TestCluster::start().await;
     let quorate = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args).run();
     quorate(&["queue", "create", "q", "--ttl", "1h"]).ok();
@@ -248,7 +248,7 @@ fn deleting_messages_prompts_only_on_a_terminal() {
 }
 
 #[test]
-fn routed_headers_and_attempts_are_shown_and_schedule_rows_are_not() {
+fn cli_shows_max_attempts_and_routed_headers_but_hides_internal_schedule_keys() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--route", "a.>", "--max-attempts", "17"]).ok();
     assert!(cluster.quorate(&["queue", "show", "q"]).ok().stdout.trim_end().ends_with(" 17"));

@@ -140,7 +140,7 @@ fn messages_are_published_from_an_argument_a_file_and_standard_input() {
 }
 
 #[test]
-fn a_message_takes_key_id_headers_and_subject_from_flags_or_fields() {
+fn publish_takes_message_metadata_from_flags_or_json_fields() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let flags =
@@ -167,7 +167,7 @@ fn a_message_takes_key_id_headers_and_subject_from_flags_or_fields() {
 }
 
 #[test]
-fn receive_prints_acknowledges_and_ends_as_asked() {
+fn receive_command_prints_and_acks_the_requested_number_of_messages() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.command(&["publish", "q", "--file", "-", "--key", "k"]).stdin(b"a\nb\n\xff\xfe\nd\n").run().ok();
@@ -317,7 +317,7 @@ fn cluster_status_shows_every_member() {
 }
 
 #[test]
-fn bench_measures_verifies_and_cleans_up() {
+fn bench_command_reports_verified_results_and_deletes_its_queues() {
     let cluster = Cluster::start(1, &[]);
     let common = ["work", "messages", "seconds", "msgs_per_second", "mb_per_second", "errors", "verified"];
     let load = ["--seconds", "1", "--warmup", "100ms", "--producers", "2", "--window", "32", "--size", "100"];

@@ -49,7 +49,7 @@ fn each_transaction_gets_its_own_response_even_through_a_follower() {
 }
 
 #[test]
-fn bench_verifies_versions_and_key_order_and_cleans_up() {
+fn transaction_benchmark_verifies_its_results_and_deletes_its_keys() {
     let cluster = Cluster::start(1, &[]);
     let line =
         "bench transact --seconds 1 --warmup 0 --producers 2 --consumers 2 --keys 50 --depth 8 --kv-keys";

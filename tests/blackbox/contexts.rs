@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, Command};
 
 #[test]
-fn login_and_add_change_only_the_named_context() {
+fn logging_in_or_adding_a_cli_context_leaves_other_contexts_unchanged() {
     let cluster = Cluster::start(1, &[]);
     let password = cluster.file("pw", "long-enough");
     std::fs::set_permissions(&password, std::fs::Permissions::from_mode(0o600)).expect("a mode");

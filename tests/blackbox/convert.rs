@@ -79,7 +79,7 @@ fn conversion_preserves_message_state_and_the_original_files() {
 }
 
 #[test]
-fn legacy_data_is_identified_and_lossy_conversion_is_refused() {
+fn converting_legacy_data_is_refused_if_it_could_lose_writes() {
     let mut cluster = Cluster::prepare(3, &["--rejoin"]);
     let old = unpack("refused", cluster.dir());
     convert(&cluster, &["n1", "n1"], &[]).fails(1, &["1 of the 3 voters", "--allow-minority"]);
@@ -91,7 +91,7 @@ fn legacy_data_is_identified_and_lossy_conversion_is_refused() {
 }
 
 #[test]
-fn legacy_state_service_and_large_settle_requests_still_work() {
+fn requests_in_the_style_of_legacy_clients_still_work() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
     cluster.quorate(&["queue", "create", "q"]).ok();

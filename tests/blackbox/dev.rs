@@ -35,7 +35,7 @@ fn dev_and_bench_warn_about_an_unoptimised_build() {
 }
 
 #[test]
-fn listen_beyond_loopback_needs_authentication_or_a_flag() {
+fn dev_server_needs_authentication_or_the_insecure_flag_to_listen_beyond_loopback() {
     // Without the check, the data directory would stop the start before anything listens.
     for ip in ["0.0.0.0", "::", "[::]"] {
         let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
@@ -44,7 +44,7 @@ fn listen_beyond_loopback_needs_authentication_or_a_flag() {
 }
 
 #[test]
-fn listen_moves_the_client_ports_and_keeps_the_data() {
+fn dev_server_keeps_its_data_when_restarted_on_another_listen_address() {
     let scratch = tempfile::tempdir().unwrap();
     let (dir, amqp) = (scratch.path().to_str().unwrap(), ports::free().to_string());
     let (ca, token) = (format!("--ca-cert={dir}/tls/ca.crt"), format!("--token-file={dir}/admin.token"));

@@ -126,7 +126,7 @@ fn node_waits_for_space_on_an_externally_filled_disk() {
 
 #[test]
 #[ignore = "full tier: needs root"]
-fn log_in_memory_or_without_direct_io_works_and_is_reported() {
+fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
     let (volume, library) = (SmallVolume::mount(96), Stall::build());
     let mut cluster = Cluster::prepare(1, &["--disk-reserve", "24MiB"]);
     cluster.node(0).data_dir = volume.path().join("n1");

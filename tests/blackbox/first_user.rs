@@ -30,7 +30,7 @@ fn deaf_once(cluster: &Cluster) -> ClientBuilder {
 }
 
 #[test]
-fn the_first_administrator_is_reported_as_created_when_the_answer_is_lost() {
+fn creating_the_first_administrator_succeeds_even_if_the_response_is_lost() {
     let cluster = Cluster::start(1, &[]);
     runtime().block_on(async {
         let users = deaf_once(&cluster).build().expect("a client").users();

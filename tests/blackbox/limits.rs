@@ -214,7 +214,7 @@ async fn start_with_short_messages(dir: &Path, bytes: usize) -> Vec<Node> {
 
 /// An entry that no follower can take ends its leader loudly; the others go on without it.
 #[test]
-fn leader_exits_on_an_entry_that_peers_cannot_accept() {
+fn leader_exits_on_an_entry_too_large_for_its_followers() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(async {

@@ -73,7 +73,7 @@ fn compaction_releases_free_pages_while_the_cluster_works() {
 }
 
 #[test]
-fn members_are_compacted_past_the_watermark() {
+fn members_compact_their_state_automatically_above_the_size_threshold() {
     let cluster = Cluster::start(3, &["--compact-above", "10MB"]);
     wear(&cluster);
     wait_for_all(&cluster, "state_bytes", |bytes| bytes < 5_000_000);
@@ -103,7 +103,7 @@ fn scrub_finds_a_bit_flip_and_the_node_resyncs_from_peers() {
 }
 
 #[test]
-fn abandoned_slow_scrub_yields_to_new_work() {
+fn scrub_abandoned_by_its_client_stops_blocking_compaction() {
     let cluster = Cluster::start(1, &[]);
     ballast(&cluster, 5);
     let (members, runtime) = (cluster.client(s(30)).cluster(), runtime());
@@ -172,7 +172,7 @@ fn offline_inspection_reads_past_corruption() {
 
 /// A member that awaits its snapshot knows no members yet, so it must leave status requests to other nodes.
 #[test]
-fn a_snapshot_is_sent_at_its_rate_and_its_receiver_reports_no_lost_quorum() {
+fn new_member_receiving_a_throttled_snapshot_does_not_report_a_lost_quorum() {
     let mut cluster = Cluster::start(1, &["--snapshot-rate", "1MiB"]);
     ballast(&cluster, 6);
     // A restored node has no log that a new member could follow.

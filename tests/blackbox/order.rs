@@ -59,7 +59,7 @@ fn published_file_is_intact_after_three_failovers() {
 ///   the greater;
 /// * what the survivor repeats, the dead one had printed and not acknowledged: not more than its credit.
 #[test]
-fn first_acknowledgements_keep_the_order_when_a_consumer_dies() {
+fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     let mut cluster = Cluster::start(3, &[]);
     let text = orders::file(orders::COUNT);
     let input = cluster.file("orders.jsonl", &text);
@@ -202,7 +202,7 @@ fn printed(file: &Path) -> Vec<Lease> {
     whole.lines().map(lease).collect()
 }
 
-/// See [`first_acknowledgements_keep_the_order_when_a_consumer_dies`].
+/// See [`total_order_is_preserved_when_one_of_two_consumers_dies`].
 fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
     for file in files {
         assert!(!file.is_empty(), "both consumers had their turn");

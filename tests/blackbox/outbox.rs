@@ -6,7 +6,7 @@ use crate::harness::{Command, Dev, Postgres, s, until};
 /// Killed between the two: its messages are in the queue, and their rows are in the outbox.
 #[test]
 #[ignore = "full tier: needs PostgreSQL"]
-fn a_relay_that_dies_before_it_deletes_its_rows_publishes_nothing_twice() {
+fn outbox_relay_killed_before_deleting_its_rows_publishes_no_duplicates() {
     // First, since the database's time limit counts from its start.
     let program = built("outbox");
     let database = Postgres::start();

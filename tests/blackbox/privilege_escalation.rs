@@ -28,7 +28,7 @@ impl Users {
 }
 
 #[test]
-fn revoking_the_owners_grant_visibly_stops_rules_and_schedules() {
+fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
     let users = Users::start();
     users.admin(&[
         "grant add u manage,peek secret",
@@ -57,7 +57,7 @@ fn revoking_the_owners_grant_visibly_stops_rules_and_schedules() {
 }
 
 #[test]
-fn schedule_does_not_leak_its_message_or_queue_and_is_audited() {
+fn schedule_does_not_reveal_its_message_or_queue_to_unauthorized_users() {
     let users = Users::start();
     users.admin(&[
         "schedule create s secret CONFIDENTIAL --cron @daily",
@@ -78,7 +78,7 @@ fn schedule_does_not_leak_its_message_or_queue_and_is_audited() {
 }
 
 #[test]
-fn namespace_existence_is_hidden_and_grant_removal_reports_remaining_access() {
+fn forbidden_namespace_looks_the_same_as_a_missing_one() {
     let users = Users::start();
     users.admin(&["namespace create hidden", "grant add u consume order*"]);
     let [hidden, absent] = ["hidden", "absent"]

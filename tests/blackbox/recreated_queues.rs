@@ -42,7 +42,7 @@ async fn create(client: &Client, queue: &str) {
 /// P4: the same message, of a subscription that was deleted and made again: the holder of now settles it, the
 /// one of before does not, and whatever remembers the greater token refuses the former.
 #[test]
-fn a_late_transaction_of_a_deleted_subscription_is_refused() {
+fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
     runtime().block_on(async {
@@ -70,7 +70,7 @@ fn a_late_transaction_of_a_deleted_subscription_is_refused() {
 /// P4, P9: another message, of a queue that was deleted and made again, is not acknowledged by somebody who
 /// never saw it.
 #[test]
-fn a_late_transaction_of_a_deleted_queue_is_refused() {
+fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);
     let client = cluster.client(s(30));
     runtime().block_on(async {

@@ -319,7 +319,7 @@ fn invalid_client_configuration_is_rejected() {
 }
 
 #[test]
-fn invalid_copy_is_rejected_before_any_request() {
+fn queue_copy_onto_itself_or_at_rate_zero_is_rejected_by_the_client() {
     let client = quorate_client::Client::builder().build().expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();

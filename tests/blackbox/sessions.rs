@@ -105,7 +105,7 @@ fn reopened_session_resumes_and_fences_the_previous_producer() {
 
 /// P4: a lease that has run out cannot be settled, and the next holder's token is the greater one.
 #[test]
-fn a_stale_token_is_refused_and_the_next_one_is_greater() {
+fn expired_lease_cannot_be_acked_and_its_redelivery_has_a_higher_fencing_token() {
     let cluster = Cluster::start(1, &[]);
     cluster.quorate(&["queue", "create", "q", "--lease", "2s"]).ok();
     cluster.quorate(&["publish", "q", "work"]).ok();
@@ -206,7 +206,7 @@ fn a_message_keeps_id_key_subject_and_headers() {
 }
 
 #[test]
-fn a_reader_follows_a_queue_through_a_change_of_leader_and_sessions_are_listed() {
+fn tailing_reader_continues_without_gaps_across_a_leader_change() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "log"]).ok();
     let client = cluster.client(s(60));

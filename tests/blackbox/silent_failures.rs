@@ -11,7 +11,7 @@ fn run_all(cluster: &Cluster, lines: &[&str]) {
 }
 
 #[test]
-fn copies_and_pipes_keep_the_current_due_time() {
+fn copying_or_piping_a_rescheduled_message_keeps_its_new_due_time() {
     let cluster = Cluster::start(1, &[]);
     run_all(
         &cluster,
@@ -35,7 +35,7 @@ fn copies_and_pipes_keep_the_current_due_time() {
 }
 
 #[test]
-fn gaps_truncated_lists_and_ineffective_rules_are_reported() {
+fn cli_warns_about_missing_messages_truncated_lists_and_ineffective_rules() {
     let cluster = Cluster::start(1, &[]);
     run_all(&cluster, &["queue create a --retain count:2", "queue create b", "publish a 1", "copy a b"]);
     run_all(&cluster, &["publish a 2", "publish a 3", "publish a 4", "publish a 5"]);

@@ -183,7 +183,7 @@ fn a_certificate_keeps_its_user_when_a_follower_forwards() {
 }
 
 #[test]
-fn the_http_api_needs_a_certificate_and_keeps_its_user_when_a_follower_forwards() {
+fn http_api_authenticates_by_client_certificate_through_a_follower() {
     let secured = Secured::start();
     let status = secured.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
     let name = &status.iter().find(|node| node["role"] == "follower").expect("a follower")["name"];

@@ -14,7 +14,7 @@ fn until_state(cluster: &Cluster, state: &str) {
 }
 
 #[test]
-fn under_load_an_upgrade_can_be_undone_until_it_is_finalized() {
+fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     let next = built("next_version").display().to_string();
     let mut cluster = Cluster::start(3, &[]);
     let load = Load::start(&cluster, &cluster.endpoints());
@@ -112,7 +112,7 @@ fn released(commit: &str) -> String {
 
 #[test]
 #[ignore = "full tier: builds a release"]
-fn a_cluster_of_the_first_release_with_segments_is_upgraded_under_load() {
+fn cluster_on_the_first_segmented_log_release_can_be_upgraded_under_load() {
     let (old, mut cluster) = (released("8c615c6"), Cluster::prepare(3, &[]));
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();

@@ -141,7 +141,7 @@ fn load() -> Load {
 }
 
 #[tokio::test]
-async fn correct_queue_delivers_every_confirmed_message() {
+async fn load_generator_finds_no_violation_in_a_correct_queue() {
     let memory = Memory::default();
     let run = Run::pipeline(&memory, load()).await.unwrap();
     let outcome = run.finish().await;
@@ -153,7 +153,7 @@ async fn correct_queue_delivers_every_confirmed_message() {
 }
 
 #[tokio::test]
-async fn faulty_queues_are_detected() {
+async fn load_generator_detects_a_queue_that_loses_repeats_or_reorders() {
     let found = async |fault| {
         let outcome = Run::pipeline(&of(fault), load()).await.unwrap().finish().await;
         assert_eq!((outcome.published.errors, outcome.received.errors), (0, 0));
@@ -166,7 +166,7 @@ async fn faulty_queues_are_detected() {
 }
 
 #[tokio::test]
-async fn rejection_and_unexpected_stream_end_are_errors() {
+async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors() {
     let outcome = Run::publish(&of(Fault::Refuse), load()).await.unwrap().finish().await;
     assert_eq!((outcome.published.errors, outcome.published.error.as_deref()), (1, Some("publishing: full")));
     let outcome = Run::pipeline(&of(Fault::End), load()).await.unwrap().finish().await;

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payload_identifies_its_origin() {
+    fn payload_round_trips_its_producer_sequence_number_and_send_time() {
         let payload = Payload { producer: 3, seq: 1 << 40, sent: Duration::from_nanos(123_456_789) };
         for size in [BYTES_MIN, 21, 100, 1024, 200_000] {
             let body = payload.encode(size);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tallies_add_up() {
+    fn merging_load_statistics_combines_counts_errors_and_latencies() {
         let (mut total, mut other) = (Tally::default(), Tally::default());
         assert_eq!(total.percentiles(), None);
         other.messages = 3;

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_checked_by_queue_position() {
+    fn order_check_fails_if_a_later_position_has_an_earlier_sequence_number() {
         let mut seen = LastSeen::default();
         assert!(seen.follows(5, 0) && seen.follows(7, 1) && seen.follows(6, 0));
         assert!(!seen.follows(8, 0));

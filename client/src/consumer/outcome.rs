@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn minimum_delay_is_distinct_from_the_default() {
+    fn sub_millisecond_retry_delay_rounds_up_to_1_ms() {
         assert_eq!(How::from(Outcome::snooze(Duration::from_micros(3))).delay_ms, 1);
         assert_eq!(How::from(Outcome::retry_after(Duration::from_micros(3))).delay_ms, 1);
         assert_eq!(How::from(Outcome::retry()).delay_ms, 0);

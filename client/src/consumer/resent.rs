@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_inherited_leases_are_remembered_and_only_for_one_stream() {
+    fn committed_leases_are_tracked_only_while_a_reconnect_could_redeliver_them() {
         let mut resent = Resent::default();
         resent.received(1);
         resent.stream_lost();

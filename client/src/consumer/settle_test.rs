@@ -46,7 +46,7 @@ fn acks_with_consecutive_positions_and_tokens_merge() {
 }
 
 #[test]
-fn only_unawaited_acks_are_deferred() {
+fn acks_are_deferred_only_if_no_caller_awaits_them() {
     let mut settles = Settles::default();
     let mut settle = |items: &[(v1::Outcome, bool)]| {
         let mut answers = Vec::new();
@@ -64,7 +64,7 @@ fn only_unawaited_acks_are_deferred() {
 }
 
 #[test]
-fn mixed_outcomes_keep_their_order() {
+fn interleaved_acks_and_retries_are_sent_in_call_order() {
     let (mut settles, _answers) = pushed(&[(2, 12, Ack), (1, 11, Retry), (3, 13, Ack)]);
     assert_eq!(ranges(&settles.next().unwrap()), [(2, 1, 12), (1, 1, 11), (3, 1, 13)]);
 }
@@ -83,7 +83,7 @@ fn rejections_fail_only_the_affected_messages() {
 }
 
 #[test]
-fn resent_ack_rejected_as_stale_is_unknown_unless_the_lease_was_redelivered() {
+fn resent_ack_rejected_as_stale_has_an_unknown_outcome_unless_redelivered() {
     let shared = Shared::default();
     shared.synced(Instant::now(), 0);
     let delivery =
@@ -125,7 +125,7 @@ fn pending_settlements_time_out() {
 
 /// What was dropped is given back without a word, and on another stream not at all: there it comes again.
 #[test]
-fn automatic_release_is_not_reported_or_resent() {
+fn release_of_a_dropped_delivery_is_not_resent_and_reports_no_failure() {
     let shared = Shared::default();
     let mut settles = Settles::default();
     settles.push(Item::give_back((1, 11), Duration::from_secs(9)));

@@ -26,7 +26,7 @@ fn pop(shared: &Shared) -> Option<u64> {
 }
 
 #[test]
-fn redelivery_is_suppressed_while_held_but_not_after_drop() {
+fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
     let shared = shared();
     push(&shared, vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)]);
     assert_eq!(pop(&shared), Some(10));
@@ -75,7 +75,7 @@ fn total_order_revocation_drops_later_messages() {
 }
 
 #[test]
-fn total_order_revocation_keeps_a_late_arrival_with_an_earlier_position() {
+fn revoking_a_lease_in_total_order_keeps_buffered_messages_at_earlier_positions() {
     let shared = shared();
     attach(&shared, &attached(false));
     push(&shared, vec![delivery(7, 10), delivery(8, 11), delivery(5, 12)]);
@@ -142,7 +142,7 @@ fn confirmed_release_unblocks_later_messages() {
 }
 
 #[test]
-fn pending_release_still_blocks_later_messages_after_resume() {
+fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
     for (resumed, settling, handed_out) in [(true, true, 0), (true, false, 2), (false, true, 2)] {
         let shared = total();
         pop(&shared);
@@ -265,7 +265,7 @@ async fn key_order_lease_expiry_drops_only_later_messages_of_that_key() {
 
 /// The server takes back what is behind a lease that runs out; this process's clock knows of that first.
 #[tokio::test(start_paused = true)]
-async fn lease_expiring_in_the_application_blocks_later_messages() {
+async fn lease_that_expires_during_processing_blocks_later_messages() {
     let longer = |delivery| v1::Delivery { lease_left_ms: 9 * LEASE_MS, ..delivery };
     type Resolve = fn(&Shared);
     let ways: [(Resolve, &[u64]); 4] = [

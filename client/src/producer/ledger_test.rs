@@ -63,7 +63,7 @@ fn batches_respect_limits_and_a_large_message_is_sent_alone() {
 }
 
 #[test]
-fn receipt_gives_each_message_its_position() {
+fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
     let (mut ledger, mut answers) = filled(3, &["a", "b", "c", "d"]);
     sent(&mut ledger);
     let freed = ledger.confirm(&v1::Receipt {
@@ -125,7 +125,7 @@ fn failure_distinguishes_sent_from_unsent_messages() {
 }
 
 #[test]
-fn failure_after_reconnect_distinguishes_stored_from_unstored_messages() {
+fn producer_failing_after_reconnect_reports_unknown_outcomes_only_for_stored_messages() {
     let (mut ledger, mut answers) = filled(1, &["a", "b", "c"]);
     sent(&mut ledger);
     ledger.rewind(11);

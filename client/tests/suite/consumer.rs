@@ -61,7 +61,7 @@ async fn stale_lease_fails_only_its_own_ack() {
 }
 
 #[tokio::test]
-async fn resume_skips_held_messages_and_resends_pending_acks() {
+async fn reconnected_consumer_resends_pending_acks_without_redelivering_held_messages() {
     let fake = leased(4).await;
     let mut consumer = attached(&fake).await;
     let mut taken = take(&mut consumer, 3).await.into_iter();
@@ -96,12 +96,12 @@ async fn next_after_a_commit(late_leases: bool) -> u64 {
 }
 
 #[tokio::test]
-async fn commit_drops_a_buffered_redelivery() {
+async fn committing_a_message_in_a_transaction_drops_its_buffered_redelivery() {
     assert_eq!(next_after_a_commit(false).await, 3);
 }
 
 #[tokio::test]
-async fn commit_drops_an_in_flight_redelivery() {
+async fn committing_a_message_in_a_transaction_drops_its_in_flight_redelivery() {
     assert_eq!(next_after_a_commit(true).await, 3);
 }
 
@@ -116,7 +116,7 @@ async fn indeterminate_ack_reports_an_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn unawaited_failure_is_kept_for_later_reporting() {
+async fn failure_of_a_background_ack_is_reported_once_when_the_caller_asks() {
     let fake = leased(2).await;
     let mut consumer = attached(&fake).await;
     let taken = take(&mut consumer, 2).await;
@@ -185,7 +185,7 @@ async fn detach_that_is_never_answered_reports_an_unknown_outcome() {
 
 /// Nothing is left to settle: that can be said without a leader.
 #[tokio::test]
-async fn settled_returns_without_a_leader_if_nothing_is_pending() {
+async fn waiting_for_acks_needs_no_leader_if_none_are_pending() {
     let fake = leased(1).await;
     let client = fake.client(Duration::from_millis(400));
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();

@@ -146,7 +146,7 @@ impl Connector for ByName {
 /// The leader's host is lost without a word, and another one gets its name. Everything that was open finds
 /// it, also what asks when the others have found it already; and so it is if nobody else can be asked.
 #[tokio::test]
-async fn all_streams_reconnect_to_a_leader_that_restarts_under_the_same_name() {
+async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {
         let [before, after, follower] = [Fake::start().await, Fake::start().await, Fake::start().await];
         for fake in [&before, &after, &follower] {

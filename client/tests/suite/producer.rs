@@ -163,7 +163,7 @@ async fn producer_does_not_mistake_another_producers_writes_for_its_own() {
 }
 
 #[tokio::test]
-async fn receipt_timeout_fails_messages_in_order() {
+async fn confirmation_timeout_fails_all_pending_publishes_with_an_unknown_outcome() {
     let fake = Fake::start().await;
     fake.state.lock().hold = true;
     let client = fake.client(Duration::from_millis(300));
@@ -189,7 +189,7 @@ async fn stored_and_refused(fake: &Fake, producer: &Producer<Bytes, Raw>, reason
 
 /// A batch whose receipt was lost is stored even if its retry is rejected; it keeps its sequence numbers.
 #[tokio::test]
-async fn stored_message_gets_its_receipt_once_disk_space_returns() {
+async fn resend_of_a_stored_message_is_confirmed_as_a_duplicate_once_disk_space_returns() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "NO_SPACE").await;
@@ -201,7 +201,7 @@ async fn stored_message_gets_its_receipt_once_disk_space_returns() {
 }
 
 #[tokio::test]
-async fn permanently_rejected_resend_reports_unknown_and_stops_the_producer() {
+async fn permanently_rejected_resend_stops_the_producer_with_an_unknown_outcome() {
     let fake = Fake::start().await;
     let producer = fake.client(WAIT_TIMEOUT).raw_queue("q").producer().open().await.unwrap();
     let first = stored_and_refused(&fake, &producer, "UNKNOWN_QUEUE").await;

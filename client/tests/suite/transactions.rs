@@ -21,6 +21,6 @@ async fn concurrent_transactions_share_a_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_server_gets_a_call_for_each_transaction() {
+async fn transactions_are_sent_one_per_request_to_an_older_server() {
     assert_eq!(requests(true).await, [1; 20]);
 }

@@ -53,7 +53,7 @@ async fn long_handler_error_is_truncated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_cannot_attach_stops_before_its_timeout() {
+async fn stopping_a_worker_does_not_wait_for_its_subscribe_attempt_to_time_out() {
     let ([fake], client) = crate::fake::pipes::in_memory(Duration::from_secs(600));
     fake.state.lock().refuse_all = Some("NO_QUORUM");
     let worker = client.raw_queue("q").worker().start(|_: Job<Bytes>| async {});

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn other_mistakes_are_left_to_the_parser() {
+    fn ordinary_typos_get_no_custom_usage_hint() {
         for line in ["quorate queu list", "quorate publish q please send", "quorate stat q --outptu json"] {
             assert_eq!(advice(line), None, "{line}");
         }

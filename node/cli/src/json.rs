@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn binary_data_uses_a_separate_json_key() {
+    fn non_utf8_bytes_are_printed_under_a_base64_json_key() {
         let mut object = Map::new();
         put_bytes(&mut object, "body", "ä".as_bytes());
         put_bytes(&mut object, "other", &[0xff, 0]);

@@ -4,7 +4,7 @@ use super::*;
 use clap::CommandFactory as _;
 
 #[test]
-fn the_command_line_is_consistent() {
+fn cli_definition_passes_claps_debug_assertions() {
     Cli::command().debug_assert();
 }
 

@@ -38,7 +38,7 @@ fn of_argument(arg: &Arg) -> Vec<String> {
 }
 
 #[test]
-fn the_released_command_line_is_accepted() {
+fn subcommands_and_options_of_earlier_releases_still_exist() {
     let (mut command, mut lines) = (crate::Cli::command().disable_help_subcommand(true), Vec::new());
     command.build();
     walk("", &command, &mut lines);
@@ -46,6 +46,6 @@ fn the_released_command_line_is_accepted() {
 }
 
 #[test]
-fn the_released_settings_are_accepted() {
+fn server_settings_of_earlier_releases_still_exist() {
     check::assert_kept("settings", crate::server::SETTINGS.map(str::to_owned));
 }

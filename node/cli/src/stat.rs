@@ -117,7 +117,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn publish_rate_is_derived_from_positions() {
+    fn publish_rate_is_the_growth_of_the_last_position_per_second() {
         let first = Instant::now();
         let rate = |ms, last| published((first, 10), (first + Duration::from_millis(ms), last));
         assert_eq!(rate(500, 35), Some("50.0".into()));

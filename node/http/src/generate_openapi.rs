@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn released_routes_parameters_and_keys_are_kept() {
+    fn http_routes_parameters_and_json_keys_of_earlier_releases_still_exist() {
         let (document, mut found) = (completed(), Vec::new());
         for (path, methods) in operations() {
             for (method, Accepts { query, headers, .. }) in methods {

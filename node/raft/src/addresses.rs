@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn discovered_address_applies_until_the_membership_is_newer() {
+    fn discovered_peer_address_is_used_until_the_membership_records_a_newer_one() {
         let addresses = Addresses::default();
         addresses.claim(1, &peer(10), place(10));
         addresses.claim(2, &peer(20), Place::default());

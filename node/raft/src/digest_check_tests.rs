@@ -80,7 +80,7 @@ fn learner_digest_does_not_count_towards_the_majority() {
 }
 
 #[test]
-fn divergence_verdict_expires() {
+fn follower_is_no_longer_marked_as_diverged_once_its_old_digest_expires() {
     let cluster = Cluster::new();
     cluster.answered(2, 8, Duration::ZERO);
     cluster.answered(3, 7, Duration::ZERO);
@@ -90,7 +90,7 @@ fn divergence_verdict_expires() {
 }
 
 #[test]
-fn idle_leader_uses_its_current_index_as_a_checkpoint() {
+fn idle_leader_compares_state_digests_at_its_current_index() {
     let cluster = Cluster::new();
     let at = |index| Some(Checkpoint { index, digest: [9; 16] });
     assert_eq!(cluster.0.question(at(AT + 1)), Some(checkpoint(7)));
@@ -100,7 +100,7 @@ fn idle_leader_uses_its_current_index_as_a_checkpoint() {
 }
 
 #[test]
-fn lagging_follower_answers_with_a_checkpoint_that_it_has() {
+fn lagging_follower_answers_a_digest_request_with_an_earlier_checkpoint() {
     let behind = Checkpoints::default();
     let index = |answer: Option<Checkpoint>| answer.map(|answer| answer.index);
     assert_eq!(behind.answer(Some(checkpoint(7)), None), None);

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn log_creating_segments_is_not_stalled() {
+    fn creating_log_segments_counts_as_progress_for_stall_detection() {
         let (mut progress, mut now) = (Progress::default(), Instant::now());
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
             progress.note_chores(chores);

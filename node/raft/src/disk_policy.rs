@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn free_space_levels_are_relative_to_the_reserve() {
+    fn free_space_level_depends_on_the_ratio_of_free_to_reserved_bytes() {
         let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| with(free).level());
         use Level::{Fair, Low, Roomy, Short};
         assert_eq!(levels, [Short, Short, Low, Low, Fair, Fair, Roomy, Roomy]);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_voter_counts_as_neither_free_nor_full() {
+    fn voter_without_a_disk_report_counts_as_neither_full_nor_having_space() {
         let (room, short) = (Some(with(500)), Some(with(99)));
         assert_eq!(judge(&[room, short, None], false), Err(vec![2]), "the full one is the other half");
         assert_eq!(judge(&[room, None, None], false), Ok(()), "a quorum is missing, not room");
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn blocked_leader_picks_a_successor_that_is_not_about_to_block() {
+    fn leader_blocked_on_its_disk_picks_a_successor_whose_disk_keeps_up() {
         let soon = STALL / 10;
         let waits = |stalled| Report { stalled, ..with(500) };
         let successor = |blocked, others: [Report; 2]| {

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn log_after_a_snapshot_is_retained_until_shortly_after_the_transfer() {
+    async fn log_entries_following_a_snapshot_are_retained_until_shortly_after_its_transfer() {
         let under_way = Arc::new(InflightSnapshots::default());
         assert_eq!(under_way.oldest(), None);
         let (first, second) = (under_way.begin(70), under_way.begin(90));

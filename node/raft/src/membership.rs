@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn replaced_non_voters_are_identified_as_leftovers() {
+    fn non_voter_is_obsolete_once_a_newer_member_has_its_name() {
         let n3_came_back_twice = [(1, "n1"), (2, "n2"), (3, "n3"), (4, "n3"), (5, "n3"), (6, "n6")];
         let leftovers = |voters: &[u64]| Vec::from_iter(membership(&n3_came_back_twice, voters).leftovers());
         assert_eq!(leftovers(&[1, 2, 3]), [4], "3 keeps its vote until 5 has it, and 6 is only new");

@@ -470,7 +470,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn replication_stops_after_voting_in_a_later_term() {
+    async fn leader_stops_replicating_once_it_votes_in_a_later_term() {
         let voted_in = AtomicU64::new(3);
         let input = futures::stream::iter(0..9).inspect(|n| {
             voted_in.store(if *n < 4 { 3 } else { 4 }, Ordering::Relaxed);

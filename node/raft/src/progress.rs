@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn work_times_out_only_without_progress() {
+    async fn watchdog_times_out_only_when_a_task_stops_making_progress() {
         let (deadline, step) = (Duration::from_secs(30), Duration::from_secs(29));
         let progress = Progress::new(deadline);
         let work = async {

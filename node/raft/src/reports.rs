@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn tracks_the_most_recent_leader() {
+    fn last_known_leader_ignores_candidates_and_older_terms() {
         let heard = Heard::default();
         assert!(!heard.within(Duration::MAX));
         heard.note(&vote(3, 1, false));

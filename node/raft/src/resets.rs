@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn reset_ends_only_that_followers_open_streams() {
+    async fn resetting_a_follower_ends_only_its_open_replication_streams() {
         let resets = Resets::default();
         assert!(!resets.reset(2), "there is none");
         let (two, three) = (resets.asked(2), resets.asked(3));

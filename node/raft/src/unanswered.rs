@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_waits_until_those_before_it_are_answered() {
+    async fn request_over_the_in_flight_byte_limit_waits_for_earlier_responses() {
         let (requests, answers) = sides(MAX);
         assert!(requests.take(HALF).await && requests.take(HALF).await);
         assert!(waits(&requests, 1).await);

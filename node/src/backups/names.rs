@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_keep_their_released_format() {
+    fn backup_file_name_format_is_stable() {
         assert_eq!(name_of(1_798_440_602_000, "a-"), "a-2026-12-28T06_50_02.000Z.backup");
     }
 

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn promotion_skips_dead_learners_and_needs_a_fast_catch_up_round() {
+    fn learner_is_promoted_only_after_it_catches_up_quickly() {
         let (mut rounds, start) = (Rounds::default(), Instant::now());
         let mut look = |at: Duration, last, fifth| {
             rounds.caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))

@@ -151,7 +151,7 @@ mod tests {
     use crate::service::reason::Reason;
 
     #[tokio::test]
-    async fn pending_writes_count_as_used_space_and_the_error_shows_sizes() {
+    async fn pending_writes_count_as_used_disk_space_when_admitting_requests() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
         let room = |free_bytes| FreeSpace {
             free_bytes,

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_arrive_while_the_writers_are_busy_form_one_group() {
+    fn publishes_arriving_while_all_writers_are_busy_are_batched() {
         let (lanes, key) = (Lanes::default(), LaneKey::default());
         let started: Vec<_> = (0..40).map(|_| add(&lanes, &key, GATHERED_BYTES_MAX).unwrap()).collect();
         assert_eq!(started.iter().filter(|started| **started).count(), WRITERS_MAX);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_messages_are_bounded() {
+    fn publish_is_rejected_as_overload_when_too_many_are_waiting() {
         let (lanes, key) = (Lanes::default(), LaneKey::default());
         (0..WAITING_MAX).for_each(|_| _ = add(&lanes, &key, 1).unwrap());
         assert_eq!(add(&lanes, &key, 1), Err(Overload::Waiting));

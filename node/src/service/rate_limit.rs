@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_users_are_evicted() {
+    async fn rate_limiter_forgets_idle_users() {
         let all = Mutex::default();
         for at in 0..10_000 {
             let _ = take(&all, &at.to_string(), 1, || Some(9));

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unread_responses_are_bounded_and_large_ones_have_a_separate_budget() {
+    async fn small_and_large_unread_responses_have_separate_memory_budgets() {
         let send_budget = SendBudget::default();
         let long = all(&send_budget, LONG);
         assert_eq!(long.len() * LONG, LONG_BUDGET_BYTES);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn budget_is_released_on_the_next_poll_and_waiters_hold_no_data() {
+    async fn response_waiting_for_memory_budget_holds_no_data() {
         let send_budget = SendBudget::default();
         let (sender, mut ready) = Ready::new(1);
         let mut rooms = all(&send_budget, LONG);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn large_settle_is_split_with_returned_messages_last_in_reverse_order() {
+    fn oversized_settle_request_is_split_with_acks_first_and_releases_in_reverse_order() {
         let of = |first, count, outcome| Range {
             first_position: first,
             first_token: first + 7,

@@ -468,7 +468,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volume_with_only_a_tiny_remainder_counts_as_full() {
+    fn volume_with_almost_no_free_space_counts_as_full() {
         let volume = |free_bytes, total_bytes| Volume { free_bytes, total_bytes, ..Volume::default() };
         assert!(is_nothing_left(volume((2 << 20) - 1, 400 << 20)));
         assert!(!is_nothing_left(volume(5 << 20, 400 << 20)), "a disk that fails");

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn nearly_full_volume_preallocates_half_the_remainder_then_stops() {
+    fn preallocation_on_a_nearly_full_volume_takes_half_of_the_free_space() {
         let (_dir, preallocation) = open(0);
         let taken = preallocation.take(1 << 20, MANY, || 4 << 20).unwrap();
         assert_eq!(taken, Taken { bytes: 2 << 20, is_whole: false });

@@ -181,7 +181,7 @@ fn lost_meta_page_reports_corruption_instead_of_rolling_back() {
 }
 
 #[test]
-fn setting_data_aside_preserves_it_and_resets_the_directory() {
+fn setting_a_data_directory_aside_keeps_the_old_files_and_starts_empty() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     let identity = fs::read(tmp.path().join("identity.a")).unwrap();
@@ -194,7 +194,7 @@ fn setting_data_aside_preserves_it_and_resets_the_directory() {
 }
 
 #[test]
-fn discard_resets_the_directory_even_if_interrupted_by_a_crash() {
+fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
     let tmp = tempfile::tempdir().unwrap();
     used(tmp.path());
     fs::create_dir(tmp.path().join("lost+found")).unwrap();
@@ -216,7 +216,7 @@ fn discard_resets_the_directory_even_if_interrupted_by_a_crash() {
 }
 
 #[test]
-fn free_space_comes_from_the_disk_runner() {
+fn log_reports_the_free_space_of_its_volume() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -248,7 +248,7 @@ impl DiskRunner for Turning {
 }
 
 #[test]
-fn read_only_volume_is_treated_as_lost() {
+fn health_check_fails_when_the_volume_becomes_read_only() {
     runtime().block_on(async {
         let (tmp, turning) = (tempfile::tempdir().unwrap(), Arc::new(Turning::default()));
         let (dir, disk) = (member(tmp.path()), turning.clone() as Arc<dyn DiskRunner>);

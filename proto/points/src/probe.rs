@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_cost_is_charged_once_and_memory_is_released_on_drop() {
+    fn simulated_cpu_cost_is_charged_once_and_tracked_memory_is_released_on_drop() {
         let scope = install(Rc::new(Only::default()));
         crate::touched(2, 9);
         crate::touched(3, 0);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_is_active_until_its_scope_ends() {
+    fn simulation_hooks_are_active_only_until_their_guard_is_dropped() {
         let scope = install(Rc::new(Only::default()));
         assert!(crate::buggify("simpoint/probe/this") && !crate::buggify("simpoint/probe/that"));
         assert!(crate::planted(Bug::TimeGoesBack) && !crate::planted(Bug::DedupIgnored));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_have_tokens_and_no_wildcards() {
+    fn subject_with_an_empty_segment_or_a_wildcard_is_invalid() {
         for fine in ["", "orders", "orders.eu.created", "ä b"] {
             assert_eq!(check_subject(fine), Ok(()));
         }

@@ -43,7 +43,7 @@ impl Draw {
 }
 
 #[test]
-fn orders_differ_in_text_and_length() {
+fn generated_sample_orders_are_unique_and_vary_in_length() {
     let orders: std::collections::BTreeSet<String> = (1..=1000).map(order).collect();
     let lengths: std::collections::BTreeSet<usize> = orders.iter().map(String::len).collect();
     assert_eq!(orders.len(), 1000);

@@ -63,7 +63,7 @@ impl Blocks {
 }
 
 #[test]
-fn two_owners_never_get_the_same_port() {
+fn two_port_allocators_never_return_the_same_port() {
     let mut owners = [0, 1].map(|_| Blocks { locks: Vec::new(), unused: 0..0 });
     let mut seen = std::collections::BTreeSet::new();
     for (turn, count) in [1, 30, 1, 40, 3].into_iter().cycle().take(20).enumerate() {

@@ -40,7 +40,7 @@ fn cors_admits_only_the_configured_origin() {
 }
 
 #[test]
-fn a_session_cookie_needs_its_header_and_ends_with_the_logout() {
+fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
     let (cluster, api) = single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);

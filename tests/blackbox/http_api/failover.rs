@@ -128,7 +128,7 @@ fn run(kills: usize) {
 }
 
 #[test]
-fn each_request_takes_effect_once_and_keys_stay_in_order() {
+fn requests_stay_exactly_once_and_ordered_across_three_failovers() {
     run(3);
 }
 

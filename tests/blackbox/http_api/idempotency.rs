@@ -8,7 +8,7 @@ use crate::harness::{s, until};
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
 #[test]
-fn retry_gets_the_original_response_even_if_now_invalid() {
+fn idempotent_retry_gets_the_original_response_even_if_it_would_now_fail() {
     let (cluster, api) = single(&[], r#"{"max_length":1}"#);
     let (a, b) = (api.header("Idempotency-Key: a"), api.header("Idempotency-Key: b"));
     let (first, again) = (a.call(PUBLISH, "x"), a.call(PUBLISH, "x"));
@@ -63,7 +63,7 @@ fn idempotency_key_expires_after_its_window() {
 }
 
 #[test]
-fn idempotency_holds_past_the_session_receipt_limit_and_under_races() {
+fn idempotency_key_deduplicates_concurrent_retries_across_thousands_of_requests() {
     let (_cluster, api) = single(&[], "");
     let requests = (0..4200).map(|nth| (vec![format!("Idempotency-Key: {}", nth / 2)], "x".to_owned()));
     let receipts = api.post_all("/v1/queues/q/messages", requests);

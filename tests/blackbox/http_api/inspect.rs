@@ -14,7 +14,7 @@ fn publish(api: &Curl, messages: impl Iterator<Item = Value>) {
 }
 
 #[test]
-fn a_selection_by_reason_affects_exactly_what_its_dry_run_counts() {
+fn discarding_dead_letters_by_reason_removes_exactly_what_the_dry_run_counted() {
     let (_cluster, api) = single(&[], "");
     publish(&api, (0..500).map(|nth| json!({ "body": "", "key": (nth % 2).to_string() })));
     publish(&api, (500..600).map(|nth| json!({ "body": "", "key": (nth % 2).to_string() })));
@@ -89,7 +89,7 @@ fn rate_history_reflects_publishes() {
 }
 
 #[test]
-fn a_stream_delivers_new_messages_and_resumes_after_its_last_event() {
+fn server_sent_event_stream_resumes_after_the_last_event_id() {
     let (_cluster, api) = single(&[], "");
     publish(&api, ["one", "two"].into_iter().map(|body| json!({ "body": body })));
     let follower = api.header("Accept: text/event-stream").header("Last-Event-ID: 1");

@@ -121,7 +121,7 @@ fn quotas_and_auditing_apply_through_a_follower() {
 
 /// The send budget has space for 2,048 responses.
 #[test]
-fn idle_followers_do_not_stop_deliveries_and_are_woken() {
+fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
@@ -150,7 +150,7 @@ fn idle_followers_do_not_stop_deliveries_and_are_woken() {
 
 /// JSON escapes each byte in six, so two unread responses exceed the send budget although the messages fit.
 #[test]
-fn auto_ack_receive_waits_for_its_response_memory_before_acknowledging() {
+fn auto_ack_receive_does_not_ack_until_there_is_memory_for_its_response() {
     let (cluster, api) = single(&[], r#"{"auto_ack":true}"#);
     let receive = || {
         api.ok(PUBLISH, vec![1; 6_000_000]);
@@ -194,7 +194,7 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
 }
 
 #[test]
-fn a_write_with_an_unused_quorate_header_is_refused() {
+fn write_with_an_inapplicable_quorate_header_is_rejected() {
     let (_cluster, api) = single(&[], "");
     api.ok(PUBLISH, "order");
     api.header("Quorate-Namespace: test").call("POST /v1/queues/q/purge", "").fails(400, "quorate-namespace");

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{BATCH, each, single, stats};
 
 #[test]
-fn concurrent_publishes_share_commands_but_each_gets_its_own_answer() {
+fn concurrent_http_publishes_each_get_their_own_position_or_error() {
     let (_cluster, api) = single(&[], r#"{"max_length":300}"#);
     // The queue has no priorities, so every fiftieth message is rejected.
     let request =

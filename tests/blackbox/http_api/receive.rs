@@ -25,7 +25,7 @@ fn no_consumers(api: &Curl) {
 }
 
 #[test]
-fn a_lease_outlives_its_request_and_its_leader() {
+fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     let mut cluster = Cluster::start(3, &[]);
     let (leader, api) = (cluster.leader(), api_of(&cluster, cluster.follower()));
     api.ok("PUT /v1/queues/q", r#"{"lease_ms":600000}"#);
@@ -48,7 +48,7 @@ fn a_lease_outlives_its_request_and_its_leader() {
 }
 
 #[test]
-fn an_expired_lease_counts_an_attempt_and_its_session_ends() {
+fn expired_http_lease_counts_as_a_delivery_attempt() {
     let (_cluster, api) = single(&[], r#"{"lease_ms":600000,"max_attempts":2,"backoff_first_ms":1}"#);
     publish(&api, 1);
     let first = receive(&api, r#"{"lease_ms":1500}"#);

@@ -48,7 +48,7 @@ fn the_certificate_names_every_pod_and_every_address() {
 
 /// A file that Kubernetes mounts by itself, with `subPath`, stays as it was when the secret changes.
 #[test]
-fn new_certificates_reach_the_nodes() {
+fn certificates_are_mounted_without_subpath_so_that_renewals_reach_the_pods() {
     let objects = example("tls-secret").objects();
     let pod = Pod::of(only(&objects, "StatefulSet"), 0);
     let mounts = pod.container("/volumeMounts").as_array().expect("files");

@@ -17,7 +17,7 @@ fn amqp_is_off_by_default() {
 }
 
 #[test]
-fn the_amqp_port_is_the_default_of_its_scheme() {
+fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
     for (name, login, port) in
         [("amqp", "amqp://guest:guest", 5672), ("production", "amqps://USER:PASSWORD", 5671)]
     {

@@ -11,7 +11,7 @@ fn pods(values: &[&str]) -> (Object, [Object; 2]) {
 }
 
 #[test]
-fn hooks_have_their_own_requests_and_limits() {
+fn helm_hook_pods_have_their_own_resource_requests_and_limits() {
     let (_, hooks) = pods(&["resources.requests.cpu=4", "hooks.resources.limits.memory=1Gi"]);
     let wanted = json!({
         "requests": { "cpu": "50m", "memory": "64Mi" },
@@ -23,7 +23,7 @@ fn hooks_have_their_own_requests_and_limits() {
 }
 
 #[test]
-fn hooks_are_placed_like_nodes_but_may_share_their_hosts() {
+fn helm_hook_pods_inherit_scheduling_constraints_except_anti_affinity() {
     let (node, hooks) = pods(&[
         "nodeSelector.pool=queues",
         "tolerations[0].key=queues",

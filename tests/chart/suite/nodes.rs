@@ -114,7 +114,7 @@ fn each_pod_has_a_service_that_peers_fall_back_to() {
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn values_added_since_the_first_chart_have_defaults() {
+fn upgrade_reusing_the_first_charts_values_renders_the_same_objects() {
     let dir = tempfile::tempdir().expect("a directory");
     copy_chart(dir.path());
     fs::copy(root().join("tests/chart/first-values.yaml"), dir.path().join("values.yaml")).expect("a copy");
@@ -150,7 +150,7 @@ fn one_node_at_a_time_is_taken_down() {
 }
 
 #[test]
-fn a_hard_spread_never_puts_two_nodes_on_a_host() {
+fn hard_spread_setting_requires_pod_anti_affinity_by_host() {
     let affinity = |values: &[&str]| {
         let nodes = nodes(&Release::new("rel").set(values));
         nodes.at("/spec/template/spec/affinity").clone()

@@ -95,7 +95,7 @@ pub fn print(done: bool) {
 }
 
 #[test]
-fn results_of_both_runners_are_counted_once() {
+fn summary_counts_each_cargo_test_and_nextest_result_once() {
     let output = "test a::b ... FAILED
 test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured
         FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d

@@ -28,7 +28,7 @@ async fn after_a_night(cluster: &TestCluster, client: &Client) -> SystemTime {
 }
 
 #[tokio::test]
-async fn orders_cover_every_workflow_path() {
+async fn example_shop_handles_every_kind_of_order_end_to_end() {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let night = after_a_night(&cluster, &client).await;

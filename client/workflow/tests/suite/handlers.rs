@@ -45,7 +45,7 @@ async fn length(client: &Client, queue: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn the_last_book_is_reserved_once() {
+async fn second_order_for_the_last_book_in_stock_is_sold_out() {
     let (_cluster, client) = shop(None).await;
     for (number, wanted) in [(7, Status::Reserved), (8, Status::SoldOut)] {
         let mut delivery = Delivery::by_hand(order(Some("4711"), Status::Placed));
@@ -102,7 +102,7 @@ async fn nothing_is_shipped_without_an_address() {
 }
 
 #[tokio::test]
-async fn report_uses_its_scheduled_time() {
+async fn nightly_report_counts_orders_shipped_before_its_scheduled_time() {
     let (_cluster, client) = shop(Some(order(Some("4711"), Status::Charged))).await;
     ship(job(&client, 7)).await.unwrap().commit().await.unwrap();
     let asked = |due: &str| {

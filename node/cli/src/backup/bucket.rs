@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn credentials_that_would_abort_the_node_are_an_error() {
+    async fn aws_credentials_containing_line_breaks_are_rejected() {
         for (key_id, token, is_good) in [("id", "t", true), ("id\n", "t", false), ("id", "t\r", false)] {
             let found =
                 AwsCredential { key_id: key_id.into(), secret_key: "s".into(), token: Some(token.into()) };
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn error_names_values_that_would_abort_the_node() {
+    fn malformed_aws_variable_is_rejected_with_its_name() {
         for (name, good, bad) in [
             ("AWS_ACCESS_KEY_ID", "id", "id\n"),
             ("AWS_SESSION_TOKEN", "a+b/c=", "a\r"),

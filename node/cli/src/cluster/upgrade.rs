@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upgrade_state_goes_from_rolling_to_ready_to_done() {
+    fn upgrade_status_reflects_member_versions_and_the_active_version() {
         let state = |active, programs: [u32; 2]| {
             let member = |(id, to)| MemberVersions {
                 id,

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn argument_is_always_a_single_message() {
+    async fn body_argument_is_one_message_even_if_empty_or_multiline() {
         for body in ["a\nb", ""] {
             let mut input = Input::open(Some(body), None, Form::Lines).await.unwrap();
             assert_eq!(input.next().await.unwrap().unwrap().body, body);

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_fallback_replaces_a_missing_or_stale_name_only() {
+    async fn fallback_peer_hostname_is_used_only_if_the_primary_is_missing_or_stale() {
         let transport = Fallback { inner: Arc::new(Network), template: "{}-peer".into() };
         for (addr, error) in [
             ("up.pods:1", None),

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_has_no_path_wildcard_or_default_port() {
+    fn cors_origin_with_a_path_wildcard_or_default_port_is_invalid() {
         assert!(is_origin("https://app.example.com") && is_origin("http://localhost:3000"));
         for text in
             ["*", "null", "app.example.com", "https://app.example.com/", "https://app.example.com:443"]

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forward_rule_replaces_the_rule_for_the_same_event() {
+    fn new_dead_letter_rule_replaces_only_the_rule_for_the_same_event() {
         let to = |queue: &str| Some(queue.to_owned());
         let given =
             ["exhausted,parked=dead", "expired=late", "parked="].map(|text| rule(text).expect("a rule"));

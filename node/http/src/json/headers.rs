@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_name_counts_once_for_each_value_while_parsing() {
+    fn header_name_counts_towards_the_size_limit_once_per_value() {
         let parse = |values| {
             let json = serde_json::json!({ "n".repeat(HEADER_BYTES_MAX / 2): vec![""; values] });
             serde_json::from_str::<Headers>(&json.to_string()).map(|headers| headers.0.len())

@@ -176,7 +176,7 @@ fn is_duplicate(outcome: &reply::Outcome) -> bool {
 }
 
 #[test]
-fn batched_transactions_share_one_slice_of_the_log_entry() {
+fn bodies_of_batched_transactions_are_stored_without_copying_the_log_entry() {
     let mut both = Both::new(Order::None);
     let steps: Vec<Op> = (1..=12).map(|at| step(at, leased(at)).into()).collect();
     let entry = packed(FORMAT_VERSION, &steps);
@@ -197,7 +197,7 @@ fn rejected_transaction_publishes_nothing_and_spares_the_rest_of_the_batch() {
 }
 
 #[test]
-fn retry_finds_its_receipt_across_versions_and_sizes() {
+fn retried_transaction_is_deduplicated_across_format_versions_and_sizes() {
     let large = |seq| {
         let put = (0..200).map(|at| Put { key: format!("k{at}"), ..Put::default() }).collect();
         Op::from(Transact { put, publish: vec![to("next", [String::new()]); 16], ..step(seq, leased(3)) })
@@ -216,7 +216,7 @@ fn retry_finds_its_receipt_across_versions_and_sizes() {
 }
 
 #[test]
-fn a_quota_counts_deferred_messages() {
+fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
     let one = || Op::from(publish(to("next", [String::new()])));
     let mut both = Both::new(Order::None);
     let used = read::namespace(&both.store, "").expect("it exists");
@@ -229,7 +229,7 @@ fn a_quota_counts_deferred_messages() {
 }
 
 #[test]
-fn messages_that_do_not_match_their_commands_make_an_entry_unreadable() {
+fn log_entry_whose_payloads_do_not_match_its_commands_fails_to_decode() {
     let entry = packed(FORMAT_VERSION, &[step(1, leased(1)).into(), step(2, leased(2)).into()]);
     let command = Batch::new(0, vec![Op::from(step(3, leased(3))).into()]);
     let more = Batch { format_version: 0, ..command }.encode();

@@ -150,7 +150,7 @@ fn transaction_touches_at_most_6_rows() {
 }
 
 #[test]
-fn message_with_an_idle_key_touches_at_most_5_rows() {
+fn message_whose_key_has_no_backlog_touches_at_most_5_rows() {
     let in_turn = |number| format!("key-{}", number % KEYS);
     let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
     println!("rows per message, keys in turn: {now:.1}, in version 1 {before:.1}");
@@ -158,7 +158,7 @@ fn message_with_an_idle_key_touches_at_most_5_rows() {
 }
 
 #[test]
-fn key_lanes_migrate_to_pages_under_mixed_version_load() {
+fn per_key_state_migrates_to_the_paged_format_under_mixed_version_load() {
     let versions = [3, 3, 4, 3, 4, 1].into_iter().chain(std::iter::repeat(4));
     let mut load = Load::new(1, Order::Key, |number| format!("key-{}", number * number % 1999));
     let lane_rows =

@@ -66,7 +66,7 @@ fn catch_up(world: &mut World) -> u64 {
 }
 
 #[test]
-fn many_keys_due_at_once_are_spread_over_several_entries() {
+fn releasing_many_delayed_keyed_messages_is_spread_over_several_log_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings::default());
     let due_ms = world.clock_ms + 60_000;
@@ -174,7 +174,7 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
 }
 
 #[test]
-fn tick_reports_its_work_in_deadline_order() {
+fn timers_fire_in_deadline_order_across_log_entries() {
     let mut world = World { unchecked: true, ..World::new() };
     create(&mut world, keyed(), QueueSettings::default());
     let start_ms = world.clock_ms;

@@ -456,7 +456,7 @@ fn behind(names: [&str; 3]) -> World {
 
 /// Their rows would add up over many deleted queues, and one tick would meet them all.
 #[test]
-fn deleting_a_queue_removes_its_lagging_subscriptions() {
+fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = behind(["first", "second", "third"]);
     world.one(Op::DeleteQueue(DeleteQueue { name: queue(), ..DeleteQueue::default() })).expect("it exists");
     quorate_machine::check::check(&world.store).expect("the state is sound");
@@ -464,7 +464,7 @@ fn deleting_a_queue_removes_its_lagging_subscriptions() {
 
 /// One subscription's large backlog must not starve the scan of another.
 #[test]
-fn lagging_subscriptions_catch_up_in_turn() {
+fn subscriptions_scanning_a_backlog_do_not_starve_each_other() {
     let names = ["first", "second", "third"];
     let mut world = behind(names);
     let unseen = |world: &World| {

@@ -52,7 +52,7 @@ fn sequence_gap_is_rejected_and_can_be_filled_later() {
 }
 
 #[test]
-fn receipts_are_kept_until_they_are_acknowledged() {
+fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
     let (mut world, session) = world();
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), published(&[(1, 2)], 0));
     let acks = Publish { acked_seq: 1, ..publish("jobs", session, 3, &["c"]) };
@@ -141,7 +141,7 @@ fn closing_a_session_deletes_its_state() {
 }
 
 #[test]
-fn stored_receipts_are_bounded() {
+fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
     let (mut world, session) = world();
     let bodies = vec![""; PUBLISH_MESSAGES_MAX];
     let step = PUBLISH_MESSAGES_MAX as u64;

@@ -8,7 +8,7 @@ use quorate_machine::read::{held, lease_messages, lease_part};
 /// A stream that registers and then looks at the state must learn of every lease exactly once: from the look,
 /// or from the news of a later entry.
 #[test]
-fn lease_snapshot_and_later_events_are_complete_and_disjoint() {
+fn each_lease_appears_either_in_the_state_snapshot_or_in_a_later_event() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 3);
@@ -35,7 +35,7 @@ fn lease_snapshot_and_later_events_are_complete_and_disjoint() {
 }
 
 #[test]
-fn leased_messages_are_read_completely_in_bounded_parts() {
+fn reading_leased_messages_with_a_byte_limit_eventually_returns_them_all() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["aaaaaaaaaa", "b", "c"]);
     world.publish(&["dddd", "e"]);

@@ -81,7 +81,7 @@ fn skipped_positions_do_not_count_towards_queue_limits() {
 }
 
 #[test]
-fn counters_restart_from_the_clock_and_increase_even_if_it_is_wrong() {
+fn counters_never_go_back_after_data_loss_even_if_the_clock_is_behind() {
     let mut world = World::with_queue(Order::None);
     let next =
         |world: &World, wall_ms| read::numbers_after_loss(&world.store, wall_ms).expect("it can be read");

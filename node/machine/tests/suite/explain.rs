@@ -37,7 +37,7 @@ fn named(world: &mut World, nth: u8, credit: u32) -> Attached {
 }
 
 #[test]
-fn explain_reports_since_when_a_queue_is_paused_or_has_no_consumers() {
+fn explain_command_reports_when_a_queue_was_paused_or_lost_its_last_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     let created_ms = world.clock_ms;
     world.after(5).publish(&["a"]);
@@ -54,7 +54,7 @@ fn explain_reports_since_when_a_queue_is_paused_or_has_no_consumers() {
 }
 
 #[test]
-fn explain_reports_parked_and_waiting_messages_in_unordered_queues() {
+fn explain_command_reports_why_an_unordered_queue_is_not_delivering() {
     let mut world = world(Order::None, 1, OnExhausted::Park);
     let one = named(&mut world, 1, 100);
     world.publish(&["x"; 81]);
@@ -87,7 +87,7 @@ fn explain_names_the_active_consumer_in_total_order() {
 
 /// A message with which consumers died waits for one that holds nothing.
 #[test]
-fn explain_reports_isolated_poison_message_suspects() {
+fn explain_command_reports_a_suspected_poison_message_awaiting_an_idle_consumer() {
     let mut world = world(Order::None, 0, OnExhausted::Unspecified);
     world.publish(&["deadly"]);
     for nth in 1..=2 {

@@ -194,7 +194,7 @@ fn survives(entry: &Bytes) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn valid_fixture_batch_is_accepted() {
+fn every_valid_sample_command_is_accepted() {
     let mut world = lived_in();
     for op in valid() {
         let reply = world.one(op.clone());
@@ -310,7 +310,7 @@ fn a_refused_command_changes_no_row() {
 /// A state says the same whether it is asked or told; what would be carried out, or is a repeat, is not
 /// refused beforehand.
 #[test]
-fn precheck_rejections_match_apply() {
+fn command_rejected_before_proposal_gets_the_same_error_when_applied() {
     let mut foreseen = 0;
     let strange = [
         Op::Purge(Purge { namespace: String::new(), name: "nowhere".into() }),
@@ -331,7 +331,7 @@ fn precheck_rejections_match_apply() {
 }
 
 #[test]
-fn precheck_rejects_a_full_queue_but_allows_duplicates() {
+fn check_before_proposal_rejects_publishes_to_a_full_queue_except_duplicates() {
     let mut world = World::new();
     let queue = QueueSettings { max_length: 2, ..QueueSettings::default() };
     world

@@ -129,7 +129,7 @@ fn deleted_namespace_leaves_only_a_tombstone() {
 }
 
 #[test]
-fn evicting_a_namespace_tombstone_raises_the_starting_position() {
+fn positions_are_not_reused_after_a_namespace_tombstone_is_evicted() {
     let mut world = World { unchecked: true, ..World::new() };
     for at in 0..=NAMESPACES_MAX {
         let name = format!("n{at:05}");

@@ -10,7 +10,7 @@ use quorate_machine::store::Read;
 use quorate_machine::tables::Table;
 
 #[test]
-fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
+fn deleting_a_queue_ends_its_consumer_sessions_and_frees_its_name() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);
     let session = world.attach(1, 2);
@@ -42,7 +42,7 @@ fn a_deleted_queue_ends_its_sessions_and_frees_its_name() {
 
 /// Each sweep resumes where the last one stopped, so it does not rescan deleted rows.
 #[test]
-fn ticks_collect_all_garbage_in_bounded_steps() {
+fn rows_of_a_deleted_queue_are_removed_in_bounded_steps() {
     let mut world = World::new();
     world.create("jobs", Order::None).expect("the name is free");
     world.delete("jobs").expect("it is there");
@@ -83,7 +83,7 @@ fn ticks_collect_all_garbage_in_bounded_steps() {
 }
 
 #[test]
-fn deadlines_are_processed_in_bounded_steps() {
+fn many_expired_leases_are_processed_in_bounded_steps() {
     let mut world = World::with_queue(Order::None);
     world.unchecked = true;
     const MESSAGES: usize = 300;
@@ -120,7 +120,7 @@ fn deadlines_are_processed_in_bounded_steps() {
 }
 
 #[test]
-fn message_bodies_share_the_entry_buffer() {
+fn message_bodies_are_stored_without_copying_the_log_entry() {
     use quorate_machine::command::{Batch, Command};
     let mut world = World::with_queue(Order::None);
     let publish = Op::Publish(crate::common::publish("jobs", (0, 0), 0, &["some body", "another"]));

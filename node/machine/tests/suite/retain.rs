@@ -209,7 +209,7 @@ fn latest_per_key_index_has_one_row_per_stored_key() {
 }
 
 #[test]
-fn paging_advances_through_superseded_messages() {
+fn paged_read_makes_progress_through_messages_superseded_by_key_compaction() {
     let mut world = create(Retain { latest_per_key: true, until_done: true, ..NONE });
     world.unchecked = true;
     for _ in 0..4 {
@@ -253,7 +253,7 @@ fn late(world: &World) -> read::Stat {
 }
 
 #[test]
-fn messages_can_be_evicted_before_a_subscription_scans_them() {
+fn retention_evicts_messages_that_a_new_subscription_has_not_scanned_yet() {
     let mut world = create(Retain { for_ms: 1_000_000, ..NONE });
     for _ in 0..3 {
         world.publish(&vec!["m"; 3_000]);
@@ -274,7 +274,7 @@ fn messages_can_be_evicted_before_a_subscription_scans_them() {
 }
 
 #[test]
-fn entire_unscanned_backlog_can_be_evicted() {
+fn age_limit_can_evict_the_whole_backlog_while_a_new_subscription_scans_it() {
     let mut world = create(Retain { for_ms: 1_000, ..NONE });
     for _ in 0..3 {
         world.publish(&vec!["m"; 500]);
@@ -322,7 +322,7 @@ fn retention_change_does_not_restore_purged_messages() {
 
 /// Whoever keeps a copy of the latest of each key must learn that its copy is of a queue that is gone.
 #[test]
-fn latest_per_key_reports_positions_of_a_deleted_queue_as_missing() {
+fn recreated_compacted_queue_reports_the_old_queues_positions_as_missing() {
     let retain = Retain { latest_per_key: true, ..NONE };
     let mut world = create(retain);
     publish_keys(&mut world, &["a".into(), "b".into()]).expect("they have keys");

@@ -66,7 +66,7 @@ fn each_message_in_a_range_is_validated_separately() {
 }
 
 #[test]
-fn the_backoff_doubles_up_to_its_bound_and_a_delay_overrides_it() {
+fn retry_backoff_doubles_up_to_its_maximum_unless_a_delay_is_given() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a"]);
     world.attach(1, 1);
@@ -177,7 +177,7 @@ fn deliveries_within_an_entry_are_coalesced() {
 }
 
 #[test]
-fn a_message_is_kept_until_its_whole_chunk_is_done() {
+fn acked_message_stays_stored_until_its_whole_publish_batch_is_acked() {
     let mut world = World::with_queue(Order::None);
     let empty = world.store.len();
     world.publish(&["a", "bb", "ccc"]);

@@ -66,7 +66,7 @@ fn recreated_queue_continues_positions_and_tokens() {
 }
 
 #[test]
-fn a_late_transaction_of_a_deleted_queue_changes_nothing() {
+fn transaction_with_a_lease_from_before_the_queue_was_recreated_changes_nothing() {
     let (mut world, old, new) = made_again();
     world.one(Op::Tick(Tick {})).expect("time passes");
     let before = world.store.clone();
@@ -113,7 +113,7 @@ fn positions_of_a_deleted_queue_match_no_message() {
 }
 
 #[test]
-fn a_publish_is_not_answered_with_positions_of_a_deleted_queue() {
+fn publish_retried_after_its_queue_was_recreated_is_rejected() {
     let mut world = World::with_queue(Order::None);
     let session = world.open("billing");
     let send = || Op::Publish(publish("jobs", (session.producer, session.epoch), 1, &["a", "b"]));
@@ -186,7 +186,7 @@ fn seek_does_not_reuse_lease_tokens() {
 }
 
 #[test]
-fn evicting_tombstones_never_causes_number_reuse() {
+fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
     let mut world = World { unchecked: true, ..World::new() };
     let named = |number: u64| format!("reply-{number}");
     let life = |number: u64, messages: usize| {

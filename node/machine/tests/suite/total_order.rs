@@ -91,7 +91,7 @@ fn extended_lease_survives_expiry_of_a_later_one() {
 }
 
 #[test]
-fn acks_are_applied_before_messages_are_returned() {
+fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();

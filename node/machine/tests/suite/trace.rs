@@ -96,7 +96,7 @@ fn trace_evicts_oldest_events_at_its_byte_limit() {
 }
 
 #[test]
-fn ticks_remove_traces_when_disabled_or_the_queue_is_deleted() {
+fn message_traces_are_removed_after_disabling_tracing_or_deleting_the_queue() {
     for deleted in [false, true] {
         let mut world = World::new();
         world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
@@ -128,7 +128,7 @@ fn ticks_remove_traces_when_disabled_or_the_queue_is_deleted() {
 
 /// An entry that writes much, and may do little, removes a part of what is too much by then.
 #[test]
-fn trace_eviction_over_the_work_budget_is_deferred_to_ticks() {
+fn trace_eviction_too_large_for_one_log_entry_continues_in_later_ones() {
     let mut world = World { unchecked: true, rows_max: Some(1), ..World::new() };
     world.one(queue(TRACE_BYTES_MIN)).expect("lawful");
     for _ in 0..4000 {

@@ -242,7 +242,7 @@ impl<S: Store> Store for ColdBodies<'_, S> {
 
 /// A follower would have to fetch the bodies of a backlog from its disk.
 #[test]
-fn acked_bodies_are_not_read_and_are_deleted_only_on_commit() {
+fn acking_in_a_transaction_does_not_read_message_bodies() {
     let (mut world, got) = world();
     let settle: Vec<SettleLease> = got.iter().copied().map(ack).collect();
     for (queue, is_kept) in [("full", false), ("jobs", true)] {

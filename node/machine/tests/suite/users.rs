@@ -29,7 +29,7 @@ fn outcomes(world: &mut World, commands: Vec<Command>) -> Vec<Option<Refusal>> {
 }
 
 #[test]
-fn command_is_authorized_against_the_users_at_its_log_index() {
+fn command_is_rejected_if_its_user_changed_earlier_in_the_log() {
     let mut world = World::new();
     let create = |name: &str| Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() });
     let gone = Some(Refusal::AccessChanged);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn handshake_expires_and_is_valid_for_one_connection() {
+    async fn peer_handshake_becomes_stale_after_a_timeout_or_a_reconnect() {
         let mut greeting = Greeting::default();
         let connect = greeting.on_connect();
         connect();

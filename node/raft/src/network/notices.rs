@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_notice_is_piggybacked_on_entries_or_sent_alone() {
+    async fn commit_index_update_is_piggybacked_on_entries_or_sent_alone_after_a_delay() {
         let (ask, requests) = mpsc::unbounded();
         let mut requests = with_next_entries(requests);
         let from = Instant::now();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pending_notice_is_sent_before_the_stream_ends() {
+    async fn pending_commit_index_update_is_sent_before_the_replication_stream_ends() {
         let requests = futures::stream::iter([request(true, 1), request(false, 2)]);
         let sent = with_next_entries(requests).map(|request| request.leader_commit.unwrap().index);
         assert_eq!(sent.collect::<Vec<_>>().await, [1, 2]);

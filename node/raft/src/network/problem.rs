@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problem_is_logged_once_until_it_clears_and_recurs() {
+    fn repeated_peer_error_is_logged_only_once_until_it_clears() {
         let mut problem = Problem::default();
         let said = ["empty", "empty", "empty", "back", "empty"].map(|what| problem.is_news(what));
         assert_eq!(said, [true, false, false, true, true]);

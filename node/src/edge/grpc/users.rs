@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn protocol_and_log_enums_use_the_same_numbers() {
+    fn permission_and_resource_enums_have_the_same_numbers_in_the_api_and_the_log() {
         for number in 0..10 {
             let (wire, log) = (v1::Permission::try_from(number), Permission::try_from(number));
             let wire = wire.map(|one| one.as_str_name().trim_start_matches("PERMISSION_").to_lowercase());

@@ -195,7 +195,7 @@ mod tests {
 
     /// Its client reads nothing, so that nothing is read of it, either.
     #[tokio::test(start_paused = true)]
-    async fn write_fails_after_the_connection_slot_is_closed() {
+    async fn write_fails_after_the_server_evicts_the_connection() {
         let slots = Slots::new("tests", 1);
         let (_client, mut server) = guarded(&slots);
         server.write_all(b"abcd").await.expect("room");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connection_closes_when_its_slot_is_reassigned() {
+    async fn idle_connection_is_aborted_when_a_new_one_needs_its_slot() {
         let slots = Slots::new("tests", 1);
         let (mut client, mut server) = guarded(&slots);
         client.write_all(b"abcd").await.expect("room");

@@ -89,7 +89,7 @@ async fn partial_message_reserves_its_full_length_until_complete_or_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exhausted_budget_blocks_only_large_incomplete_messages() {
+async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let budgets = budgets();
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut others = [gathered(half(), &budgets), gathered(half(), &budgets)];

@@ -67,7 +67,7 @@ fn access_requires_a_matching_grant() {
 }
 
 #[test]
-fn token_alone_does_not_let_a_user_modify_their_own_account() {
+fn non_admin_needs_a_password_instead_of_a_token_to_modify_their_account() {
     let (token, password) = (Proof::Token("ci".into()), Proof::Password);
     assert!(user(password.clone(), Vec::new()).permit("", Need::Self_("ada")).is_ok());
     assert!(user(password, Vec::new()).permit("", Need::Self_("ben")).is_err());

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skipping_missed_times_keeps_the_latest_if_it_is_recent() {
+    fn schedule_that_skips_missed_times_still_fires_if_at_most_a_minute_late() {
         const HOUR_MS: u64 = 3_600_000;
         let hourly = Timetable::parse("0 * * * *", "").expect("a timetable");
         let row = Row { skip_missed: true, next_ms: 8 * HOUR_MS, ..Row::default() };

@@ -48,7 +48,7 @@ fn session_times_out_if_its_stream_never_opens() {
 }
 
 #[test]
-fn late_attach_event_does_not_close_its_own_stream() {
+fn consumer_stream_stays_open_if_its_own_attach_event_arrives_late() {
     let hub = Hub::default();
     let mut stream = hub.open(1, 1, TIMEOUT);
     hub.tell(attached(1, 1), true);
@@ -84,7 +84,7 @@ fn non_leader_tracks_no_sessions() {
 /// A session without a stream is muted once. A stream of the same attach that opens after that would hear
 /// nothing: it ends, and its client attaches again.
 #[test]
-fn disconnected_consumer_is_muted_until_it_reattaches() {
+fn deliveries_to_a_disconnected_consumer_pause_until_it_reconnects() {
     let hub = Hub::default();
     let (soon, later) = (Duration::from_millis(100), Instant::now() + Duration::from_secs(1));
     let stream = hub.open(1, 1, TIMEOUT);

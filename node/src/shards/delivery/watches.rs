@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn watch_sees_later_changes_and_leaks_no_state() {
+    async fn watch_is_notified_of_changes_and_unregistered_on_drop() {
         let watches = Arc::new(Watches::default());
         let (first, second) = (watches.add(1).unwrap(), watches.add(1).unwrap());
         let changed = first.changed();

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn first_leader_jumps_to_majority_time_and_again_only_when_another_voter_reports() {
+    fn first_leaders_clock_jumps_to_the_majority_time_only_when_a_new_voter_reports() {
         let mut leader_clock = LeaderClock::default();
         let mut with = |wall_ms, unheard| {
             leader_clock.time_ms(Some(1), THEN + 365 * DAY, || AgreedTime { wall_ms, unheard }, s(1))
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_timestamp_applied_late_advances_the_clock() {
+    fn leader_clock_advances_when_an_earlier_terms_entry_has_a_later_timestamp() {
         let mut leader_clock = follower();
         assert_eq!(leader_clock.now_ms(Some(2), THEN, s(10)), THEN);
         leader_clock.see(Seen { stamp_ms: THEN + 5000, term: 1 }, 2, s(11));
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_wait_only_once_for_a_missing_timestamp() {
+    fn reads_stop_waiting_for_an_overdue_timestamp_entry_after_one_timeout() {
         let mut leader_clock = follower();
         assert_eq!([40, 41, 42, 90].map(|at| leader_clock.awaits_stamp(s(at))), [true, true, false, false]);
         leader_clock.see(Seen { stamp_ms: THEN + HOUR, term: 1 }, 1, s(91));

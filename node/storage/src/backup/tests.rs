@@ -64,7 +64,7 @@ fn truncated_extended_or_altered_backup_is_rejected() {
 }
 
 #[test]
-fn detects_rows_not_written_by_the_state_machine() {
+fn backup_whose_rows_do_not_match_their_checksum_is_rejected() {
     let refused = read(&backup(true), 100).unwrap_err().to_string();
     assert!(refused.contains("do not match their checksum"), "{refused}");
 }

@@ -93,7 +93,7 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
 
 /// The search for later batches skips what the file system has as never written.
 #[test]
-fn batch_after_a_file_hole_is_found() {
+fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
     let log = Written::new(&one_by_one(20, 500), true);
     let sparse = fs::File::create(&log.file).unwrap();
     for number in (0..10).chain([21, 64]) {

@@ -45,7 +45,7 @@ fn record_encoding_is_stable() {
 
 /// A change here is a new version of the format.
 #[test]
-fn head_encoding_is_stable() {
+fn log_metadata_encoding_is_stable() {
     let head = Head {
         last: Some(LogId { term: 3, node: 5, index: 7 }),
         last_sum: 17,

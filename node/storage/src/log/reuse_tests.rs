@@ -206,7 +206,7 @@ fn a_long_log_is_written_reopened_and_read_with_few_descriptors() {
 }
 
 #[test]
-fn a_closed_segment_is_readable_after_removal_but_not_after_replacement() {
+fn segment_with_a_closed_descriptor_is_readable_after_removal_but_not_replacement() {
     let (tmp, open) = (tempfile::tempdir().unwrap(), OpenFiles::default());
     let create = |number| segment::Segment::create(tmp.path(), number, BLOCK, &open).unwrap();
     let segments: Vec<_> = (0..3 + OPEN_SEGMENTS_MAX as u64).map(create).collect();

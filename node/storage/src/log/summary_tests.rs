@@ -75,7 +75,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
 
 /// Three segments and a part of the fourth. Only the second and the third have summaries on both sides.
 #[test]
-fn first_batch_header_is_trusted_only_if_summaries_agree() {
+fn startup_skips_a_segments_checksum_only_if_its_index_and_the_previous_one_agree() {
     let tmp = tempfile::tempdir().unwrap();
     runtime().block_on(write(tmp.path(), 0..50));
     let all = read(tmp.path()).unwrap();
@@ -158,7 +158,7 @@ fn count_with_flips(dir: &Path, flips: &[usize]) -> Result<usize, Error> {
 }
 
 #[test]
-fn startup_scans_only_batches_after_an_interim_summary() {
+fn startup_scans_only_batches_written_after_the_segments_last_partial_index() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let batch_of = |index: usize| (index + 1) * BLOCK as usize;
@@ -177,7 +177,7 @@ fn startup_scans_only_batches_after_an_interim_summary() {
 
 /// The disk kept the summary, and lost batches that it lists.
 #[test]
-fn interim_summary_without_a_following_batch_is_ignored() {
+fn partial_segment_index_is_ignored_if_no_batch_follows_it() {
     let tmp = tempfile::tempdir().unwrap();
     write_long(tmp.path(), 0..20);
     let path = tmp.path().join("log/segment-1");

@@ -161,7 +161,7 @@ proptest! {
 }
 
 #[test]
-fn completions_come_in_order_and_only_after_the_commit() {
+fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -354,7 +354,7 @@ fn all_operations_fail_after_a_fatal_error() {
 }
 
 #[test]
-fn disk_runner_waits_for_its_workers_to_finish() {
+fn joining_a_disk_task_waits_for_it_to_finish() {
     runtime().block_on(async {
         for runner in [Arc::new(Threads) as Arc<dyn DiskRunner>, Arc::new(Inline)] {
             let ran = Arc::new(AtomicUsize::new(0));

@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn gap_cache_never_skips_an_existing_row(ops in ops()) {
+        fn cache_of_empty_key_ranges_never_hides_an_existing_row(ops in ops()) {
             let (mut gaps, mut rows, mut gone) = (Gaps::default(), BTreeSet::new(), BTreeSet::new());
             for op in ops {
                 match op {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn cached_gaps_merge_and_split() {
+    fn cached_empty_key_ranges_merge_when_adjacent_and_split_on_insert() {
         let mut gaps = Gaps::default();
         gaps.note(9, b"b", b"f");
         assert_eq!(

@@ -153,7 +153,7 @@ fn repeated_installs_do_not_affect_an_outgoing_snapshot() {
 }
 
 #[test]
-fn abandoned_snapshot_is_cleaned_up_and_a_newer_one_replaces_an_older() {
+fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
     runtime().block_on(async {
         let (from, to) = (Node::of(300), Node::of(3));
         drop(arrived(&from.state, &to.state).await.0);
@@ -191,7 +191,7 @@ fn new_snapshot_is_refused_while_one_awaits_installation() {
 }
 
 #[test]
-fn unawaited_chunk_error_is_not_lost() {
+fn finishing_a_snapshot_install_reports_errors_from_unawaited_writes() {
     runtime().block_on(async {
         let (from, to) = (Node::of(300), Node::new(3, StateOptions::default(), &runner(false)));
         let mut replaced = to.state.install(0).await.unwrap();

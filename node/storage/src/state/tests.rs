@@ -268,7 +268,7 @@ fn reading_a_corrupt_row_is_a_fatal_error() {
 }
 
 #[test]
-fn state_behind_the_purged_log_is_corrupt() {
+fn state_older_than_the_purged_log_is_reported_as_corrupt() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
@@ -357,7 +357,7 @@ fn last_applied_row_encoding_is_stable() {
 }
 
 #[test]
-fn overlay_tracks_its_memory_use() {
+fn in_memory_write_buffer_tracks_its_size() {
     let mut overlay = Overlay::default();
     overlay.set(b"a", Some(Value::Inline(Bytes::from(vec![0; 1000]))));
     overlay.set(b"b", None);
@@ -420,7 +420,7 @@ fn body_stays_in_the_log_until_copied_into_the_state() {
 }
 
 #[test]
-fn bodies_that_do_not_fit_stay_in_the_log_without_blocking_flushes() {
+fn bodies_that_do_not_fit_the_state_database_stay_in_the_log_without_blocking_flushes() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());

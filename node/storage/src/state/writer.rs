@@ -208,7 +208,7 @@ mod tests {
     /// A queue's rows, of which the first goes each time: each look begins where the one before found
     /// something.
     #[test]
-    fn deleted_ranges_are_not_scanned_twice() {
+    fn range_lookup_skips_keys_already_known_to_be_deleted() {
         runtime().block_on(async {
             let tmp = tempfile::tempdir().unwrap();
             let dir = member(tmp.path());

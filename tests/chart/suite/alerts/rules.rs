@@ -64,7 +64,7 @@ fn query(mut rest: &str) -> String {
 }
 
 #[test]
-fn speeding_up_rules_changes_only_durations() {
+fn speeding_up_alert_rules_for_tests_changes_only_their_durations() {
     assert_eq!(
         query("rate(a[5m]) > 60 and b offset 1h == 5 or c[30s]"),
         "rate(a[2500ms]) > 60 and b offset 30000ms == 5 or c[250ms]"

@@ -237,7 +237,7 @@ fn files_stay_small() {
 
 /// rustfmt leaves comments as they are.
 #[test]
-fn comments_stay_narrow() {
+fn comment_lines_are_at_most_110_columns() {
     let is_wide = |line: &&str| {
         let comment = line.trim_start().starts_with("//") || line.contains(" // ");
         comment && line.chars().count() > COMMENT_COLUMNS_MAX

@@ -112,7 +112,7 @@ mod tests {
     use crate::method;
 
     #[test]
-    fn frames_are_read_back_byte_by_byte() {
+    fn frames_are_decoded_when_they_arrive_one_byte_at_a_time() {
         let (ack, mut sent) = (method!(Basic, basic::Ack { delivery_tag: 7, multiple: true }), Vec::new());
         put_method(&mut sent, 3, &ack);
         put_content(&mut sent, 3, &[0, 0], b"0123456789", 16);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_tables_are_refused() {
+    fn deeply_nested_amqp_field_tables_are_rejected() {
         let declare = |depth: usize| {
             let nest =
                 |inner: Vec<u8>, _| [&(inner.len() as u32 + 3).to_be_bytes()[..], b"\x01aF", &inner].concat();

@@ -37,7 +37,7 @@ fn consumer_holding_a_key_receives_more_up_to_the_per_key_limit() {
 }
 
 #[test]
-fn held_keys_are_served_before_new_keys_are_assigned() {
+fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() {
     let mut world = World::new(key(3));
     let pause = |paused| {
         let (namespace, queue, name) = (String::new(), "q".into(), String::new());
@@ -72,7 +72,7 @@ fn retry_revokes_later_leases_of_its_key_only() {
 }
 
 #[test]
-fn parking_or_discarding_a_message_keeps_later_leases() {
+fn dead_lettering_or_discarding_a_message_does_not_revoke_later_leases() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn parking_or_discarding_a_message_keeps_later_leases() {
 }
 
 #[test]
-fn delayed_message_takes_its_position_without_revoking_leases() {
+fn delayed_message_becoming_due_does_not_revoke_leases_of_later_messages() {
     let mut world = World::new(settings(Order::Total));
     let late = Message { delay_ms: 50, ..Message::default() };
     world.publish(&[late, Message::default(), Message::default()]);

@@ -97,7 +97,7 @@ fn latest_per_key_drops_superseded_messages_immediately() {
 }
 
 #[test]
-fn until_done_delivers_superseded_messages_to_existing_subscriptions_only() {
+fn compaction_that_waits_for_acks_hides_superseded_messages_only_from_new_subscriptions() {
     let mut world = world(Retain { latest_per_key: true, until_done: true, ..NONE });
     world.publish(&keyed("aab"));
     assert_eq!(world.states("default"), "rrr");

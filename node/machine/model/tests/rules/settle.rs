@@ -6,7 +6,7 @@ use twox_hash::XxHash3_64;
 use super::*;
 
 #[test]
-fn adjacent_ranges_are_validated_together_before_being_applied() {
+fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("----"));
     let one = world.attach("", 1, 9);
@@ -18,7 +18,7 @@ fn adjacent_ranges_are_validated_together_before_being_applied() {
 }
 
 #[test]
-fn acks_are_applied_before_retries_and_parks() {
+fn acks_are_applied_before_retries_and_dead_lettering() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -83,7 +83,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
 }
 
 #[test]
-fn missing_reason_rejects_its_range_and_oversized_reason_the_whole_request() {
+fn missing_failure_reason_rejects_one_range_but_an_oversized_one_the_whole_request() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("---"));
     let consumer = world.attach("", 1, 9);

@@ -19,7 +19,7 @@ fn seek(world: &mut World, kind: StartKind, at: u64) -> Outcome {
 }
 
 #[test]
-fn batches_are_stored_until_every_subscription_is_done_with_all_of_them() {
+fn batch_is_stored_until_every_subscription_has_consumed_all_its_messages() {
     let mut world = World::new(settings(Order::None));
     world.publish(&keyed("--"));
     world.now_ms += 10;
@@ -144,7 +144,7 @@ fn settings_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn defaults_are_filled_in() {
+fn unspecified_subscription_settings_get_their_defaults() {
     let mut world = World::new(settings(Order::None));
     let given = Settings { order: Order::Key.into(), max_attempts: 3, ..Settings::default() };
     let reply = world.add_sub("s", given, StartKind::Latest, 0).expect("it is fine");

@@ -22,7 +22,7 @@ fn reschedule(world: &mut World, position: u64, deliver_at_ms: u64) -> Outcome {
 }
 
 #[test]
-fn ready_messages_expire_on_tick_and_leased_ones_on_return() {
+fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
     let mut world =
         World::with(settings(Order::None), QueueSettings { ttl_ms: 150, ..QueueSettings::default() });
     let late = Message { delay_ms: 120, ..Message::default() };
@@ -41,7 +41,7 @@ fn ready_messages_expire_on_tick_and_leased_ones_on_return() {
 }
 
 #[test]
-fn returning_an_expired_message_keeps_later_leases() {
+fn retrying_a_message_past_its_ttl_does_not_revoke_later_leases() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&[expiring(50), expiring(50), expiring(0)]);
     let one = world.attach("", 1, 9);
@@ -55,7 +55,7 @@ fn returning_an_expired_message_keeps_later_leases() {
 }
 
 #[test]
-fn parked_messages_never_expire() {
+fn dead_lettered_messages_never_expire() {
     let mut world = World::new(exhausting(Order::None, 1, OnExhausted::Park));
     world.publish(&[expiring(50)]);
     let one = world.attach("", 1, 9);
@@ -68,7 +68,7 @@ fn parked_messages_never_expire() {
 }
 
 #[test]
-fn message_parked_with_its_key_outlives_its_ttl() {
+fn message_dead_lettered_along_with_its_key_outlives_its_ttl() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
         let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
         let message = Message { key: "a".into(), ..expiring(50) };
@@ -84,7 +84,7 @@ fn message_parked_with_its_key_outlives_its_ttl() {
 }
 
 #[test]
-fn a_message_that_would_block_expires_instead() {
+fn failed_message_past_its_ttl_expires_instead_of_blocking_the_queue() {
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
     world.publish(&[expiring(50), expiring(0)]);
     let one = world.attach("", 1, 9);
@@ -155,7 +155,7 @@ fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
 
 /// What is due at one time is carried out by namespace first, whichever queue is the older one.
 #[test]
-fn tick_orders_work_by_namespace_then_queue() {
+fn timers_due_at_the_same_time_fire_in_namespace_then_queue_order() {
     let mut world = World { naive: Naive::default(), now_ms: 10_000 };
     world.done(Op::PutNamespace(PutNamespace {
         name: "shop".into(),
