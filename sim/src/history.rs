@@ -1,7 +1,7 @@
-//! The chronological record of client calls, responses and deliveries.
+//! The history of a simulation: a chronological record of client calls, responses and message deliveries.
 //!
-//! The simulation is single-threaded, so event order is real-time order: if one operation's return precedes
-//! another's invocation, the two did not overlap.
+//! The simulation is single-threaded, so the recorded order is the real order. If one call's response is
+//! recorded before another call's start, the two did not overlap.
 
 use std::cell::RefCell;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The `quorate-sim` command.
+//! The entry point of `quorate-sim`, the simulator's command-line tool.
 
 // The program's clock, randomness and file writes come from the simulation.
 quorate_sim::interpose!();

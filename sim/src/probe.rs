@@ -1,5 +1,6 @@
-//! Implements the test hooks in the product's code: it decides when to inject rare behaviour or a deliberate
-//! bug, and records memory use and applied entries.
+//! Implements the callbacks that Quorate's code makes into the simulator. They decide when to take a rare
+//! code path or enable a deliberate bug, charge simulated CPU time, and record memory use and applied log
+//! entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

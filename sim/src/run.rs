@@ -1,8 +1,8 @@
-//! Runs one seed, from the first tick to the verdict.
+//! Runs the whole simulation for one seed and reports whether it passed.
 //!
-//! Clients work while faults come and go. Then all faults are healed, and within a time limit every
-//! recoverable node must serve, the queues must drain and the replicas must agree. Finally the whole history
-//! is checked.
+//! Clients send requests while faults are injected. Then all faults end, and within a time limit every
+//! recoverable node must serve requests, the queues must be emptied and the replicas must agree. Finally, all
+//! recorded client calls are checked.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

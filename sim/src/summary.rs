@@ -1,4 +1,4 @@
-//! The verdict and statistics of a run, in human-readable and serializable form.
+//! The result and statistics of one simulation, in human-readable and serializable form.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Records the log events of nodes, clients and the simulator, with simulated timestamps.
+//! Prints the diagnostic logs of nodes, clients and the simulator, with simulated timestamps.
 
 use std::fmt;
 use std::io::{self, BufWriter, Write};

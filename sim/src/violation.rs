@@ -1,4 +1,4 @@
-//! Describes a safety or liveness violation that a check found.
+//! Describes a safety or liveness violation that the simulator found.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Checks that a backup matches the replicated state at its log index. The linearizability check verifies
-//! that the index is recent enough.
+//! Checks that each backup is readable and has the same state hash as the nodes had at the backup's log
+//! index. The `linearizability` module checks that this index is recent enough.
 
 use super::log::CommittedLog;
 use super::report::Report;

@@ -1,4 +1,5 @@
-//! Checks the limits on memory per component and on work per log entry (guarantee P12).
+//! Checks that resource use stays within limits: the memory held by each buffer of a node or client, and the
+//! number of database rows that applying one log entry touches.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Checks that replicas converge after faults end (check B12). Every running node must have applied the same
-//! entries, and its state must match a replay of the log.
+//! Checks that replicas converge after faults end. Every running node must have applied the same entries, and
+//! its state must match a replay of the log.
 
 use std::time::Duration;
 

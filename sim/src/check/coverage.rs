@@ -1,4 +1,5 @@
-//! Counts how much of a run the checks covered. A run with too little coverage does not pass.
+//! Counts the writes, reads and deliveries that the checks examined. If there are too few, the simulation is
+//! reported as inconclusive instead of passing.
 
 use std::time::Duration;
 

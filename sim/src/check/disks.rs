@@ -1,10 +1,10 @@
-//! Checks how an otherwise healthy cluster reacts to full or stalled disks. Within a deadline:
+//! Checks that an otherwise healthy cluster reacts to full or stalled disks within a deadline:
 //!
-//! - an affected leader transfers leadership to a healthy follower;
-//! - new data is rejected if a majority of disks is full;
-//! - the leader purges its log even if a follower lags.
+//! - a leader with such a disk transfers leadership to a healthy follower;
+//! - the leader rejects new data if a majority of disks is full;
+//! - the leader purges an oversized log even if a lagging follower still needs it.
 //!
-//! Each deadline starts when polling first detects the condition.
+//! The check polls the nodes, and each deadline starts when it first sees the condition.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Checks that no publish succeeds while every node's free disk space is below its reserve. The reserve is
-//! kept for operations that free space (guarantee P11).
+//! Checks that no publish succeeds while all nodes are low on disk space. Each node must reserve its last
+//! free space for operations that delete data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Indexes the client history for the checks: pairs calls with responses and groups events by queue.
+//! Indexes the recorded client calls for the checks: pairs each call with its response, and groups publishes,
+//! deliveries and acknowledgements by queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Checks that the client library never gives the application a message whose lease has expired, even after a
-//! process pause or a stalled connection.
+//! Checks that the client library never hands the application a message whose lease (visibility timeout) has
+//! expired, even after a process pause or a stalled connection.
 //!
-//! Within a term, replicated time runs at no less than 9/10 of the client's clock speed. An unextended lease
-//! therefore expires at most 10/9 of its duration after the entry that granted it.
+//! Leases expire by the cluster's clock, which under one leader may run up to 10% slower than the client's.
+//! The check therefore allows 10/9 of the lease's duration.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

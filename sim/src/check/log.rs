@@ -1,5 +1,5 @@
-//! Checks state machine safety: at each log index, all nodes apply the same entry and reach the same state
-//! digest, including after restarts.
+//! Checks Raft's state machine safety: at each log index, all nodes apply the same entry and reach the same
+//! state hash, including after restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Checks that a node's buffer of pending disk writes stays bounded, even if the disk hangs (guarantee P12).
+//! Checks that a node's buffer of pending disk writes stays bounded, even if the disk hangs.
 
 use super::report::Report;
 use crate::world::{LOG_QUEUE_BYTES, World};

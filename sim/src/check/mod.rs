@@ -1,8 +1,8 @@
-//! The invariant checks of a simulation run. Labels such as P6 refer to `docs/guarantees.md`.
+//! The correctness checks of the simulator. Failures cite a guarantee in `docs/guarantees.md` by its label.
 //!
 //! There are two independent layers. The first uses the Raft log: all nodes must apply the same entries
-//! (`log`), their state must match a reference model (`replay`), and so must every response
-//! (`linearizability`). The second uses only the history of client calls (`blackbox`).
+//! (`log`), and their state (`replay`) and responses (`linearizability`) must match a simple reference model
+//! of the state machine. The second uses only the recorded client calls and responses (`blackbox`).
 //!
 //! Other checks monitor running nodes (`state`, `members`, `disks`, `stalled_leader`), compare their final
 //! states (`convergence`), or scan the log for invalid commands and duplicate messages (`validate`,

@@ -1,5 +1,5 @@
-//! Checks that every committed command was allowed by its user's permissions at that log index (guarantee
-//! P13). The `replay` module checks that commands with outdated credentials are rejected.
+//! Checks that the user who sent each committed command had permission for it at that point in the log.
+//! Commands with outdated credentials are skipped here; the `replay` module checks that they are rejected.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Checks in the committed log that the copy of a queue is a prefix of its source, in order and without
-//! duplicates, however often copying is interrupted (guarantee P6).
+//! Checks that copying one queue to another never skips, reorders or duplicates a message, however often it
+//! is interrupted. In the committed log, the copy must be a prefix of its source.
 
 use std::time::Duration;
 

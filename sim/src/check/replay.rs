@@ -1,5 +1,5 @@
-//! Replays the committed log through an in-memory state machine and a simple reference model, in lockstep.
-//! Both must return the same results, and every node's state digests must match the replay.
+//! Replays the committed log through both the real state machine and a simple reference model of it. The two
+//! must return the same results, and the state hashes that the nodes reported must match the replay.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Collects the violations that the checks find.
+//! Collects the safety and liveness violations that the simulator's checks find.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Checks that a leader whose log writes stall gives up leadership, instead of continuing to commit through
-//! its followers (guarantee P8).
+//! its followers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Checks invariants of running nodes: progress never moves backwards, and the indexes of the log and the
-//! state machine stay consistent. It also periodically verifies one node's entire state.
+//! Checks invariants of running nodes: Raft terms and indexes never move backwards, and the log and the state
+//! machine stay consistent with each other. It also periodically verifies one node's entire state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! `quorate-sim minimise`: the fewest faults and the shortest time that still fail.
+//! `quorate-sim minimise`: shrinks a failing simulation to the fewest faults and shortest time that still
+//! fail.
 //!
-//! Faults are left out in ever smaller parts as in delta debugging (Zeller, Hildebrandt: "Simplifying and
-//! isolating failure-inducing input", 2002). A fault's own choices follow from its number, so leaving one out
-//! changes no other.
+//! It removes ever smaller groups of faults, as in delta debugging (Zeller, Hildebrandt: "Simplifying and
+//! isolating failure-inducing input", 2002). Each fault has its own random number generator, so removing one
+//! does not change the others.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

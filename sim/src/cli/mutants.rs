@@ -1,5 +1,6 @@
-//! `quorate-sim mutants`: tests the simulator itself. It enables each planted bug under the fault profile in
-//! `sim/mutants.txt`, and counts the seeds in which the expected check fails.
+//! `quorate-sim mutants`: mutation testing of the simulator. It enables deliberate bugs in Quorate one at a
+//! time, and counts the seeds for which the simulator detects each. `sim/mutants.txt` lists, for each bug,
+//! the simulation settings to use and the checks that should detect it.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Runs each seed in a child process, with a wall-clock timeout, and collects its summary.
+//! Runs the simulation of each seed in a child process, with a wall-clock timeout, and collects its result.
 
 use std::fs::File;
 use std::io;

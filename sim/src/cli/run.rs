@@ -1,4 +1,4 @@
-//! `quorate-sim run`: simulates one seed in this process and prints its verdict.
+//! `quorate-sim run`: runs the simulation for one seed in this process and prints the result.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `quorate-sim sweep`: runs a range of seeds in parallel and totals their verdicts.
+//! `quorate-sim sweep`: runs the simulation for a range of seeds in parallel and summarizes the results.
 
 use std::io::IsTerminal;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Computes the files that are left after a crash.
+//! Computes which files and contents survive a crash on a simulated disk.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! The fault settings of a simulated disk.
+//! Settings that make a simulated disk misbehave, such as when it loses power, fails a sync or drops writes.
 
 use super::Loss;
 

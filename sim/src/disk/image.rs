@@ -1,4 +1,4 @@
-//! The contents of a simulated disk after a crash.
+//! The files that a simulated disk holds after a crash, from which its node restarts.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

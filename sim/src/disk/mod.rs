@@ -1,8 +1,8 @@
 //! Simulated disks, which track the data that would survive a power failure.
 //!
-//! The files are real, so that LMDB can map them, and play the role of the page cache. For each file the
-//! simulator also keeps the last synced contents and all later writes. An `O_DSYNC` write (LMDB's meta page)
-//! is durable at once but flushes no other write. A file name is durable once its directory is synced.
+//! Nodes write to real files, which LMDB needs for mmap, and these act as the page cache. The simulator
+//! separately keeps each file's last synced contents and all later writes. An `O_DSYNC` write is durable at
+//! once but flushes no other write. A file name is durable once its directory is synced.
 
 mod content;
 mod crash;

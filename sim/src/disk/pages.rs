@@ -1,7 +1,7 @@
-//! Locates the stored values in an LMDB file, so that corruption faults can target only those.
+//! Locates the stored values in an LMDB database file, so that injected corruption hits only those.
 //!
-//! LMDB does not validate its B-tree pages, so corrupting them could crash the whole simulator. Tests with
-//! real processes cover that case.
+//! LMDB does not validate its own B-tree structure, so corrupting that could crash the whole simulator. Tests
+//! with real processes cover that case.
 
 use std::ops::Range;
 

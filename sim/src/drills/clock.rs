@@ -1,4 +1,5 @@
-//! Restarts all nodes with one wall clock wrong by a year. Cluster time must follow the other two clocks.
+//! Tests that the cluster keeps the correct time when all three nodes restart and one node's wall clock is
+//! wrong by a year.
 
 use quorate_client::ReplicaStatus;
 

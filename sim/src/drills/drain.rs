@@ -1,4 +1,5 @@
-//! Tests that a node drained for maintenance does not stay leader, even when other leaders crash.
+//! Tests that a node that an operator has drained for maintenance does not remain leader, even when the
+//! leaders that replace it are stopped.
 
 use super::harness::{Outcome, Stage, ms};
 

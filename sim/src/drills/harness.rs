@@ -1,4 +1,5 @@
-//! The harness for drills: a three-node cluster under load, with helpers for operator actions.
+//! Shared setup for scripted scenarios (drills), such as a restore or an upgrade: a simulated three-node
+//! cluster under load, with helpers for operator actions.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Cuts a follower's power while it installs a snapshot.
+//! Tests that a follower recovers from a power failure while it installs a Raft snapshot.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! The order-processing workload that runs during drills, and its consistency checks.
+//! An order-processing application that runs during scripted scenarios (drills) and immediately detects lost,
+//! duplicated or reordered messages.
 //!
-//! One transaction publishes a numbered order and increments a counter. Another acknowledges it and
-//! increments a second counter. This exposes lost, duplicated and reordered messages immediately. An archive
-//! queue keeps copies of recent orders.
+//! It publishes numbered orders and consumes them, and counts both steps transactionally in the key-value
+//! store. A second queue, the archive, keeps copies of recent orders.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

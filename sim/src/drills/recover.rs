@@ -1,5 +1,5 @@
-//! Tests recovery from a lost majority. Two nodes are destroyed with writes that the third lacks. The third
-//! is forced to continue alone, and they rejoin with empty disks.
+//! Tests recovery from the permanent loss of two of three nodes. The operator forces the survivor, which
+//! lacks the latest writes, to continue alone. The other two then rejoin with empty disks.
 
 use quorate_client::Reason;
 

@@ -1,4 +1,5 @@
-//! Restarts the nodes with new addresses, first one at a time and then all at once.
+//! Tests that the cluster keeps working when nodes restart with new addresses, first one at a time and then
+//! all at once.
 
 use super::harness::{NODES, Outcome, Stage};
 

@@ -1,4 +1,4 @@
-//! Tests that revoking an access token closes its streams within the deadline (guarantee P13).
+//! Tests that revoking an access token closes the streams that were opened with it within two seconds.
 
 use std::cell::Cell;
 use std::rc::Rc;

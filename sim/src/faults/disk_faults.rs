@@ -1,5 +1,5 @@
-//! Scripted scenarios in which one disk hangs or fills up while a client publishes. Each can also run with an
-//! injected bug, to prove that it detects incorrect handling.
+//! Scripted tests of how the cluster handles a disk that hangs or fills up while a client publishes. Each can
+//! also run with that handling disabled, to show that the test then fails.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Tests that a leader or follower whose state diverges is stopped while the other replicas continue.
+//! Tests that a node stops when its state machine diverges from the other replicas, and that they keep
+//! running. The node may be the leader or a follower.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,10 +1,10 @@
-//! Injects the faults that a run's plan schedules.
+//! Injects network, disk, clock and process faults, on a schedule generated from the simulation's seed.
 //!
-//! `Faults::step` starts and ends faults on each tick. Like a process supervisor, it restarts a stopped node
-//! once no fault keeps it down. Only nodes with damaged disks may fail to come back.
+//! Like a process supervisor, it also restarts a stopped node once no fault keeps it down. Only nodes with
+//! damaged disks may fail to come back.
 //!
-//! No fault corrupts LMDB's B-tree pages, which would crash the simulator (see `disk::pages`). Log purges are
-//! triggered by small log limits instead of by a fault.
+//! No fault corrupts LMDB's B-tree structure, which would crash the simulator. No fault forces a log purge
+//! either, because small log size limits already cause them.
 
 mod clock;
 mod disk;

@@ -1,8 +1,8 @@
-//! Tests that a node detects a lost write of the first batch in a recycled log segment. Random faults rarely
-//! hit this case.
+//! Tests that a node detects a lost first write to a reused log segment file, a case that random faults
+//! rarely hit.
 //!
-//! The log has two safeguards: an erase before that batch, and a summary after it. Each run also drops one of
-//! those writes, to test the other safeguard alone.
+//! The log has two safeguards: it erases the start of the segment before reuse, and it ends the previous
+//! segment with a summary. The test also drops one of those two writes, to show that the other is enough.
 
 use std::path::Path;
 use std::rc::Rc;

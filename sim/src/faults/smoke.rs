@@ -1,5 +1,5 @@
-//! Smoke test for fault injection: runs a plan's faults while one client polls the cluster status, and checks
-//! that there is a leader at the end.
+//! Smoke test for fault injection: injects a seed's faults while one client generates load, and checks that
+//! the cluster has a leader at the end.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Tests that a follower low on disk space does not fill its disk, and later catches up. Each scenario can
-//! also run with an injected bug, to prove that it detects incorrect handling.
+//! Tests that replication does not fill the disk of a follower that is low on space, and that the follower
+//! later catches up. Each scenario can also run with that protection disabled, to show that the test then
+//! fails.
 
 use std::path::Path;
 use std::rc::Rc;

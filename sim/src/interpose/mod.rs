@@ -1,10 +1,8 @@
-//! Intercepts libc calls for time, randomness and file writes to make runs deterministic.
+//! Intercepts libc calls for time, randomness and file writes, to make the simulation deterministic.
 //!
-//! Dependencies such as `HashMap`, `rand`, h2 and LMDB call libc directly. A binary that invokes
-//! [`interpose!`](crate::interpose!) overrides those symbols for both Rust and C code. Only the thread that
-//! called [`arm`] gets simulated results. Other threads reach the operating system.
-//!
-//! Depending on this library without invoking the macro overrides nothing.
+//! Dependencies such as `HashMap`, `rand`, h2 and LMDB call libc directly. A binary overrides those
+//! functions, for both Rust and C code, by invoking the [`interpose!`](crate::interpose!) macro; linking this
+//! library is not enough. Only the thread that called [`arm`] gets simulated results.
 
 mod clock;
 mod files;

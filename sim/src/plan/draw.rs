@@ -1,4 +1,4 @@
-//! Draws the random parameters of one fault, such as its target node and its severity.
+//! Chooses the random parameters of one injected fault, such as its target node and its severity.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The kinds of fault that a plan can schedule, with their parameters.
+//! Defines the kinds of fault that the simulator can inject, and their parameters.
 
 use std::fmt;
 use std::time::Duration;

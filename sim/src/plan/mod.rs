@@ -1,5 +1,5 @@
-//! Draws a run's cluster settings and fault schedule from its seed. Each part has a random stream of its own,
-//! so a new draw in one part changes no other.
+//! Generates a simulation's plan, meaning its cluster settings and fault schedule, from the seed. Each part
+//! uses its own random number generator, so adding a random choice to one part does not change the others.
 
 mod draw;
 mod fault;

@@ -1,5 +1,6 @@
-//! Fault profiles. A profile fixes some choices of a run, such as its faults, clients and limits, and the
-//! seed draws the rest. Unlike a seed, it keeps its meaning when the code changes.
+//! Parses profiles: option strings such as `faults=crash` that fix some of a simulation's faults, clients and
+//! limits, and leave the rest to the seed. Unlike a seed, a profile describes the same scenario after the
+//! code changes.
 
 use std::str::FromStr;
 

@@ -1,4 +1,5 @@
-//! Tests that fault plans are reproducible, stay within the fault model and follow their profile.
+//! Tests that generated fault schedules are reproducible, inject only faults that the cluster should survive,
+//! and respect the options that the user fixed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Self-verifying message bodies: a unique number, the length, and padding derived from both.
+//! Builds and verifies the bodies of test messages. Each holds a unique number, its own length and padding
+//! derived from both, so that a consumer can detect corruption.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::{Message, Meta};

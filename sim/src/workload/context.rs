@@ -1,4 +1,5 @@
-//! The context of a workload actor: its identity, its client, the history and shared state.
+//! The context in which a simulated client makes and records its calls: its identity, its connection to the
+//! cluster, and the state that it shares with other clients.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

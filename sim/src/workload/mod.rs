@@ -1,8 +1,8 @@
 //! The workload: simulated clients that exercise every API operation and record the results.
 //!
 //! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps each call.
-//! Client processes host several actors, and occasionally crash and restart. `outbox.rs` holds the producer
-//! state that survives a crash.
+//! Each simulated process runs several clients, and occasionally crashes and restarts. `outbox.rs` holds the
+//! producer state that survives a crash.
 
 mod actors;
 mod body;

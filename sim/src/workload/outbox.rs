@@ -1,5 +1,6 @@
-//! Producer state that survives client crashes: the messages sent in a session and their outcomes. When the
-//! session is reopened, its last stored sequence number resolves the unknown outcomes.
+//! Tracks the messages that a simulated producer has sent and whether each was stored. This record survives
+//! the producer's crashes. After a reconnect, the last sequence number that the server stored shows which
+//! unconfirmed messages arrived.
 
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

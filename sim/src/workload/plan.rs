@@ -1,4 +1,5 @@
-//! Draws a run's queues, client processes and client behaviour from its seed.
+//! Generates a simulation's workload from its seed: the queues, the client processes and how each client
+//! behaves.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Applies a fault profile to the workload. Its clients are busier than randomly drawn ones, so that a short
-//! run is enough.
+//! Applies the `--profile` option to the workload that a seed generates, for example by adding clients. These
+//! clients are busier than randomly generated ones, so that a short simulation is enough.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Records acknowledgements, retries, releases and lease extensions in the history, singly or in batches.
+//! Records how simulated consumers respond to deliveries, singly or in batches: by acknowledging a message,
+//! requeuing it or asking for more time.
 
 use std::future::Future;
 

@@ -1,4 +1,4 @@
-//! Workload statistics, computed from the client history.
+//! Counts the recorded client calls by operation and outcome, and the messages delivered.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Tests the workload itself against nodes that occasionally crash, with only basic checks.
+//! Smoke test for the simulated clients: runs them against nodes that occasionally crash, with only basic
+//! checks, such as that no call hangs and no message is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! A node's transport over the simulated network. Its connections go silent when the process dies.
+//! Connects a node to the simulated network. When the node's process dies, its connections stop carrying
+//! data.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The simulated world: hosts, the links between them, and time.
+//! The simulated environment: the hosts that run nodes and clients, the network between them, and time.
 
 mod client;
 mod clock;

@@ -1,7 +1,7 @@
-//! The simulated network, whose links faults can cut, hold, slow down and restore.
+//! The simulated network, in which faults can cut a link, hold back its messages, drop them or delay them.
 //!
-//! Turmoil stores one state per link, but faults overlap. This module tracks each fault's effect and combines
-//! them: a cut overrides a hold, and a hold overrides loss and latency.
+//! The underlying network simulator, Turmoil, stores one state per link, but faults can overlap. This module
+//! combines them: cutting overrides holding back, which overrides loss and latency.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Flags through which faults stop or pause a simulated process, or stall its disk.
+//! Flags that the simulator sets to kill or pause a simulated process, or to stall its disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,9 @@
-//! Checks that a delivery's attempt number equals the message's failures plus one (check B8).
+//! Checks that the attempt number of each delivery is one more than the number of times the message has
+//! failed.
 //!
-//! Each failure ends a lease, so between two deliveries the number grows by at most the number of possible
-//! leases. A retry counts as a failure and a release does not. Redriving a parked message resets the count.
+//! A consumer's retry counts as a failure, a release (a plain requeue) does not, and redriving a
+//! dead-lettered message resets the count. A delivery that no client saw may also have failed, so the check
+//! accepts a range.
 
 use std::collections::BTreeMap;
 

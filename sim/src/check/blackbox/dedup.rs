@@ -1,4 +1,5 @@
-//! Checks that retries create no duplicates: messages and queue positions map one to one (check B3).
+//! Checks that retried publishes create no duplicates: each message has one position (offset) in its queue,
+//! and each position holds one message.
 
 use std::collections::BTreeMap;
 

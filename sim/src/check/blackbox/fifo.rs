@@ -1,10 +1,8 @@
-//! Checks that messages are first delivered in queue order (check B4).
+//! Checks that messages get their first delivery in queue order. The `keys` module covers queues ordered by
+//! key.
 //!
-//! Clients do not observe every lease, but lease tokens are consecutive. When a message is leased with token
-//! T, every earlier message must have had a token below T. So the earlier messages with no observed token
-//! below T cannot outnumber the unobserved tokens below T.
-//!
-//! Queues ordered by key may skip a message whose key is busy. The `keys` module checks those.
+//! Some deliveries never reach a client, but a queue numbers all of them consecutively with lease tokens. The
+//! check fails if a delivery skips more messages than the gaps in the tokens before it can explain.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,8 @@
-//! Checks delivery order in queues ordered by key (check B9).
+//! Checks that messages with the same key are delivered in order, in queues that are ordered by key.
 //!
-//! A consumer may receive a message only if every earlier message with that key is finished or leased to the
-//! same consumer. A message counts as finished once a client has tried to acknowledge it or its queue is
-//! deleted.
-//!
-//! The workload allows one message in flight per key, so a release cannot race with a delivery for that key.
+//! A consumer may receive a message only if each earlier one with that key is held by the same consumer or is
+//! finished: a client has tried to acknowledge it, or its queue was deleted. The simulated clients allow only
+//! one message in flight per key, so that requeuing one cannot race with the delivery of the next.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,8 @@
-//! Checks that only one consumer at a time holds the lease on a message (check B6).
+//! Checks that only one consumer at a time holds a message's lease, the exclusive right to process it.
 //!
-//! - A fencing token identifies one lease, one message and one consumer.
-//! - A consumer sees increasing tokens for a message.
-//! - If a consumer settles a lease successfully, no later lease was delivered before that request.
-//! - Tokens keep increasing when a queue is deleted and recreated.
+//! - Each lease has a unique number, its fencing token, which belongs to one message and one consumer.
+//! - The tokens that a consumer sees for a message only increase, even if the queue is deleted and recreated.
+//! - A request to end or extend a lease must fail if the message was already delivered under a newer lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,10 @@
-//! Black-box checks, which use only the history of client calls and never the Raft log or node state.
+//! Black-box checks, which use only the recorded client calls and responses, never the Raft log or node
+//! state.
 //!
-//! | Check | Property |
+//! Failure reports identify each check by the label in this table. A position is a message's offset in its
+//! queue. A lease is a consumer's exclusive hold on a message, and its token is a fencing number.
+//!
+//! | Label and module | Property |
 //! |---|---|
 //! | B1 [`phantom`] | Every delivered message was published and is intact |
 //! | B2 [`loss`] | Every confirmed message is eventually delivered and acknowledged |
@@ -12,11 +16,11 @@
 //! | B8 [`attempts`] | Attempt numbers count failures |
 //! | B9 [`order`], [`keys`] | Total order and per-key order hold |
 //! | B10 [`transactions`] | Transactions are atomic |
-//! | B11 [`queue_stats`] | Queue statistics agree with the history |
+//! | B11 [`queue_stats`] | Queue statistics agree with the recorded calls |
 //!
-//! B12 compares replicas and is in `convergence`. A recreated queue never reuses positions or tokens, so most
-//! checks treat it as the same queue. Checks that must account for every message skip queues that a client
-//! tried to delete.
+//! The label B12 belongs to `check/convergence.rs`, which compares replicas. A recreated queue never reuses
+//! positions or tokens, so most checks treat it as the same queue. Checks that must account for every message
+//! skip queues that a client tried to delete.
 
 mod attempts;
 mod dedup;

@@ -1,7 +1,7 @@
-//! Checks delivery order in totally ordered queues (check B9).
+//! Checks that no message overtakes an earlier one in queues that are configured for strict (total) order.
 //!
-//! A consumer may receive a message only if every earlier message is finished, parked (dead-lettered) or
-//! leased to the same consumer. A message counts as finished once a client has tried to acknowledge it.
+//! A consumer may receive a message only if each earlier one is acknowledged, dead-lettered or held by the
+//! same consumer. An attempt to acknowledge counts, even if its outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 

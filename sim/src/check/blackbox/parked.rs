@@ -1,8 +1,10 @@
-//! Infers when messages were parked (dead-lettered), so that the order and attempt checks can allow for it.
+//! Infers from client responses when each message was parked (dead-lettered). The checks of delivery order
+//! and attempt numbers need this: a parked message no longer blocks later ones, and a redrive resets its
+//! attempts.
 //!
-//! In these queues a message is parked only after too many consumers crash while holding it. It then stops
-//! blocking later messages, and a redrive resets its attempt count. A message counts as parked only if a peek
-//! reported it so, and only between its last lease before the redrive and its first lease after.
+//! In the checked queues, a message is parked only after too many consumers crash while holding it. If a
+//! client saw it parked, it counts as parked from its last delivery before the redrive until its next
+//! delivery.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

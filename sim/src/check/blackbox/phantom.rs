@@ -1,4 +1,4 @@
-//! Checks that every delivered message was published to that queue earlier and is intact (check B1).
+//! Checks that every delivered message was published to that queue earlier and is intact.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Checks that queue positions have no gaps and follow publish order, both within a producer session and
-//! between publishes that do not overlap in time (check B5).
+//! Checks that the positions (offsets) of a queue's messages have no gaps and follow publish order.
 //!
-//! A resent message appears in the history as several operations with the same body. The last determines its
-//! order in the session, and the first is the earliest time at which it can have been stored.
+//! Order must hold within one producer's session, and between any two publishes that do not overlap in time.
+//! For a resent message, the first send is the earliest time it can have been stored, and the last send
+//! determines its order within the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Checks queue statistics against the client history (check B11). They must include every operation that
-//! completed before the request, and none that began after the response.
+//! Checks the statistics that a queue reports, such as its length, against the recorded client calls. They
+//! must reflect every call that completed before they were requested, and none that began after they were
+//! returned.
 
 use std::ops::RangeInclusive;
 

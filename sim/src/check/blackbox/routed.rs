@@ -1,6 +1,8 @@
-//! B5 and B11 for queues that get their messages from exchanges: receipts have unique positions that follow
-//! real time, and queue statistics agree with them. Dead letters have no receipts, so they only widen the
-//! upper bound.
+//! Checks message positions (offsets) and queue statistics for queues that are fed by exchanges.
+//!
+//! Each confirmed publish must get a unique position, higher than any confirmed before it began. Statistics
+//! must agree with those publishes, allowing for dead letters, which add messages that no client sees
+//! confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

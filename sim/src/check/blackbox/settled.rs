@@ -1,5 +1,5 @@
-//! Checks that an acknowledged message is never redelivered, that a lease ends only once, and that stale
-//! lease tokens are rejected (check B7).
+//! Checks that acknowledgements are final: an acknowledged message is never redelivered, a delivery is
+//! acknowledged or requeued at most once, and a request that refers to a superseded delivery is rejected.
 
 use std::collections::BTreeMap;
 

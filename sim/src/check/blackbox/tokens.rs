@@ -1,5 +1,5 @@
-//! The lease tokens that clients observed. A subscription numbers its leases from 1, so gaps reveal how many
-//! leases went unobserved.
+//! Counts the deliveries that no client saw. The server numbers a subscription's deliveries from 1 with lease
+//! tokens, so each gap in the tokens that clients received is such a delivery.
 
 use crate::check::history_index::QueuePast;
 

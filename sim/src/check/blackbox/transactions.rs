@@ -1,8 +1,8 @@
-//! Checks that transactions are atomic: the response, the publishes and the acknowledgements must agree on
-//! whether the transaction committed (check B10).
+//! Checks that transactions are atomic: either all of a transaction's publishes and acknowledgements take
+//! effect or none do, and the response to the client says which.
 //!
-//! The `dedup` module detects a transaction that is applied twice. `leases` and `settled` check its
-//! acknowledgements like any others.
+//! Other modules detect a transaction that is applied twice (`dedup`) and check its acknowledgements like any
+//! others (`leases`, `settled`).
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
-//! Checks linearizability by matching each completed operation to a committed log entry, its *witness*.
+//! Checks that client operations are linearizable, by matching each completed one to a committed log entry.
 //!
-//! The response must equal the reference model's at that entry. If one operation starts after another ends,
-//! its witness must be later in the log, or no earlier in the case of a read.
+//! The response must equal that of a reference model of the state machine at that entry, called the
+//! *witness*. An operation that starts after another ends must have a later witness, although a read may
+//! share it.
 //!
-//! If several entries match, as when two clients create the same queue, the earliest is used, which avoids
-//! false positives. Detach and credit calls cannot be matched to an entry, so only the replay checks them.
+//! If several entries match, as when two clients create the same queue, the earliest is used to avoid false
+//! alarms. Disconnecting a consumer or changing its prefetch limit cannot be matched; `replay` checks those.
 
 mod reads;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Checks each read against the reference model's state at the log index that the response reports.
+//! Checks the response to each read. It names the log index at which it was served, and must match a
+//! reference model of the state machine at that index.
 
 use std::time::{Duration, UNIX_EPOCH};
 

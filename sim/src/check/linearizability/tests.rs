@@ -1,4 +1,5 @@
-//! Tests the linearizability check by altering one response, log entry or event of a valid history.
+//! Tests that the linearizability check detects errors. The tests take a valid record of client calls and log
+//! entries, and alter one response, entry or event.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Finds the log entry that applied each write, and checks the response against it.
+//! Finds the log entry that applied each client write, and checks that the client's response matches that
+//! entry's result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

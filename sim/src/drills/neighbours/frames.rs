@@ -1,4 +1,5 @@
-//! Encodes HTTP/2 frames by hand, for requests that no library would send. The black-box tests share it.
+//! Encodes raw HTTP/2 frames, so that tests can send requests that no HTTP library would. The tests in
+//! `tests/blackbox` also use this file.
 
 /// A connection begins with it, and with the client's settings.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

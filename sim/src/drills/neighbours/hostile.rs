@@ -1,4 +1,5 @@
-//! Clients that try to use up a node's connections, request memory and response memory.
+//! Simulated abusive clients that try to exhaust a node's connections and its memory for requests and
+//! responses.
 
 use std::io;
 

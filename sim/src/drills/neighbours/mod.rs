@@ -1,6 +1,6 @@
-//! A publisher keeps 80 % of its offered rate while another client abuses the leader's port.
+//! Tests that a publisher keeps at least 80% of its target rate while an abusive client overloads the leader.
 //!
-//! Parsing takes no simulated time, so this tests budgets and connection limits, not CPU use.
+//! Parsing takes no simulated time, so this tests memory and connection limits, not CPU use.
 
 mod frames;
 mod hostile;

@@ -1,5 +1,5 @@
-//! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files only values are
-//! affected: see [`crate::disk::pages`].
+//! Flips bits in a running node's files, both on disk and in the page cache. In LMDB files it changes only
+//! stored values, because a corrupt B-tree could crash the simulator.
 
 use super::{Site, flip, parts, paths};
 use crate::faults::Work;

@@ -1,5 +1,6 @@
-//! Stalls a node's log device while its state device keeps working, then cuts the power. The node has applied
-//! entries that its own log lacks, and must not have persisted their effects.
+//! Stalls writes to a node's Raft log while its state machine can still write, then cuts the power. This
+//! tests that a node never persists the effects of an entry before the entry itself is durable in its own
+//! log.
 
 use super::Site;
 use crate::disk::Loss;

@@ -1,6 +1,6 @@
-//! Limits the free space on every node's disk. A write that crosses the limit is truncated, and later writes
-//! fail. Nodes must keep running, lose no data and resume once space is available. They may refuse to start
-//! in the meantime.
+//! Leaves little free space on every node's disk. The write that uses it up is cut short, and later writes
+//! fail. Running nodes must stay up, lose no data and resume once space is available. A stopped node may
+//! refuse to start until then.
 
 use super::Site;
 use crate::faults::Work;

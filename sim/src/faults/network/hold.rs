@@ -1,4 +1,5 @@
-//! Holds back network messages and then delivers them in a burst, including requests that have timed out.
+//! Holds back network messages and then delivers them in a burst, even if their senders have timed out by
+//! then.
 
 use super::{Site, pairs, pairs_of};
 use crate::faults::Work;

@@ -1,4 +1,5 @@
-//! Which links a partition cuts.
+//! Computes which network links to cut for each kind of partition, such as an isolated node or a one-way
+//! failure.
 
 use super::{Site, pairs_of};
 use crate::plan::{Shape, Whom};

@@ -1,5 +1,5 @@
-//! Restarts nodes with new addresses. Each moved node is given the current address list, and the remaining
-//! nodes learn the addresses from their peers.
+//! Restarts nodes with new network addresses. Only the moved nodes are given the new address list; the others
+//! must learn it from their peers.
 
 use super::Site;
 use crate::disk::Loss;

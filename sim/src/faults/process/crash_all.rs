@@ -1,4 +1,4 @@
-//! Cuts the power to all nodes, each at an independently chosen disk operation.
+//! Cuts the power to all nodes, each at a different, randomly chosen point in its disk I/O.
 
 use super::{Site, fail_at};
 use crate::disk::Loss;

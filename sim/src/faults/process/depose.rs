@@ -1,7 +1,7 @@
-//! Replaces a leader without its knowledge, to test that it serves no stale reads.
+//! Replaces the leader without its knowledge, to test that it serves no stale reads.
 //!
-//! A firewall rejects connections between the leader and its peers, while clients can still reach it. The
-//! peers restart, which clears their leader leases, and elect a new leader immediately.
+//! A firewall cuts the leader off from its peers, while clients can still reach it. The peers are restarted,
+//! so that they elect a new leader without waiting for the old one to time out.
 
 use super::Site;
 use crate::disk::Loss;

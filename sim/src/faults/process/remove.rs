@@ -1,5 +1,5 @@
-//! Removes a stopped or running member from the cluster. A running one must discover its removal. The node is
-//! then wiped and rejoins as a new member.
+//! Removes a node from the cluster's membership. If the node is running, it must notice that it was removed.
+//! Its disk is then wiped, and it rejoins as a new member.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Restarts the nodes gracefully one at a time, optionally upgrading them. During an upgrade the leader is
-//! repeatedly asked to raise the cluster version, and must do so only once every member supports it.
+//! repeatedly asked to switch to the new log format, and must refuse until every member supports it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! An actor that creates, uses and deletes temporary queues, and queries the cluster's status.
+//! A simulated administrator that creates, uses and deletes temporary queues, and queries the cluster's
+//! status.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
-//! An actor that exercises all queue features on a dedicated queue: subscriptions, keys, delays, TTLs,
-//! priorities, dead letters, pauses and moves. Its results are checked by replaying the log against the
-//! reference model, not through the client history.
+//! A simulated client that exercises all queue features on dedicated queues: subscriptions, keys, delays,
+//! TTLs, priorities, dead letters, pauses and moves. The results are checked only by replaying the Raft log
+//! against a reference model of the state machine.
 
 use std::time::Duration;
 

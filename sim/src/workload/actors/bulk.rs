@@ -1,7 +1,7 @@
-//! An actor that stresses the work and memory limits with bulk operations on a dedicated queue.
+//! A simulated client that stresses the server's limits on memory and on work per log entry.
 //!
-//! It sends large concurrent requests, and makes many messages become due, expire, or get redriven, purged,
-//! skipped or deleted at once. The log replay checks the results.
+//! It sends large concurrent requests to a dedicated queue, and makes many messages become due, expire, or
+//! get redriven, purged, skipped or deleted at once. The results are checked by replaying the Raft log.
 
 use std::time::{Duration, UNIX_EPOCH};
 

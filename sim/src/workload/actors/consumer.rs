@@ -1,4 +1,4 @@
-//! An actor that consumes messages in small batches, then disconnects either cleanly or abruptly.
+//! A simulated consumer that receives messages in small batches, then disconnects either cleanly or abruptly.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Decides whether a simulated consumer acknowledges, retries or releases each message of a batch.
+//! Decides at random what a simulated consumer does with each message of a batch, such as acknowledge or
+//! requeue it.
 //!
-//! In a totally ordered queue it never acknowledges a message while an earlier one's outcome is unknown. It
-//! does try after an earlier one was retried, released or found stale, which the server must reject.
+//! In a strictly ordered queue, it stops if the outcome for one message is unknown. After requeuing a message
+//! or losing its lease, it still tries to acknowledge later ones, to test that the server rejects that.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Actors that compete to copy a queue and are interrupted, while others publish to it. `check/queue_copy.rs`
-//! verifies the copy.
+//! Simulated clients that concurrently copy one queue to another, with interruptions, while publishing to the
+//! source. `check/queue_copy.rs` verifies the copy.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Empties all queues at the end of a run by acknowledging the remaining messages.
+//! A simulated client that empties all queues at the end of a simulation by acknowledging the remaining
+//! messages.
 
 use std::time::Duration;
 

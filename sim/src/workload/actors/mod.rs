@@ -1,4 +1,5 @@
-//! Actors: simulated client tasks that each issue operations in a loop until they are stopped.
+//! The simulated clients, called actors. Each is a task that plays one role, such as producer or consumer,
+//! and sends requests in a loop until it is stopped.
 
 pub(crate) mod drain;
 

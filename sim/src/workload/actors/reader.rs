@@ -1,4 +1,4 @@
-//! An actor that sends read-only requests for both existing and nonexistent queues.
+//! A simulated client that sends read-only requests for both existing and nonexistent queues.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! An actor that deletes and recreates queues while other clients publish to them and acknowledge old
-//! deliveries, directly or in transactions. All calls are recorded in the history.
+//! A simulated client that deletes and recreates queues. Meanwhile, clients publish to those queues and
+//! acknowledge messages delivered before the deletion, directly or in transactions. All calls are recorded
+//! for checking.
 
 use std::cell::RefCell;
 use std::rc::Rc;

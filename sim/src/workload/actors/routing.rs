@@ -1,5 +1,6 @@
-//! An actor that publishes through changing exchanges to queues that expire and dead-letter messages.
-//! Replaying the log against the reference model checks the results.
+//! A simulated client that publishes through exchanges while changing their bindings. The target queues
+//! expire and dead-letter messages. The results are checked by replaying the Raft log against a reference
+//! model.
 
 use std::time::Duration;
 

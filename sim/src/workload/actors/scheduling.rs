@@ -1,5 +1,5 @@
-//! An actor that creates, updates and deletes schedules that publish every second. `check/scheduled.rs`
-//! checks for duplicate messages.
+//! A simulated client that creates, updates and deletes cron schedules, each of which publishes a message
+//! every second. `check/scheduled.rs` checks that none is published twice.
 
 use quorate_client::QueueSettings;
 

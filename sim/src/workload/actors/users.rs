@@ -1,5 +1,5 @@
-//! An actor that creates, updates and deletes users and a namespace, while sending requests as one of those
-//! users. `check/permissions.rs` verifies access control from the log.
+//! A simulated client that creates, updates and deletes users and a namespace, while sending requests as one
+//! of those users. `check/permissions.rs` checks that their permissions were enforced.
 
 use bytes::Bytes;
 use quorate_client::{

@@ -1,4 +1,5 @@
-//! Acknowledges a delivery. The checker finds its log entry by queue, position and lease token.
+//! Acknowledges a delivered message. The call is recorded with the queue, message offset and delivery number
+//! (lease token), so that it can be matched to its Raft log entry.
 
 use super::Delivery;
 use crate::history::{Answer, How};

@@ -1,5 +1,5 @@
-//! Attaches a consumer to a queue. The consumer's name contains the operation ID, so that the checker can
-//! find its log entry.
+//! Connects a consumer to a queue and records the call. The consumer is named after the call's ID, so that
+//! the call can be matched to its Raft log entry.
 
 use std::time::Duration;
 

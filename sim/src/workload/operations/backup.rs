@@ -1,4 +1,4 @@
-//! Takes a backup, reads it back, and records its log index and digest.
+//! Takes a backup, verifies that it is readable, and records its log index and state hash for later checking.
 
 use quorate_storage::backup::Reader;
 

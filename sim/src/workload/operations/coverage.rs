@@ -1,4 +1,4 @@
-//! Checks that every RPC and operation has a workload.
+//! Tests that the simulated clients cover every RPC and state machine command, apart from listed exceptions.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

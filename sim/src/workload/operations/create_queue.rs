@@ -1,5 +1,5 @@
-//! Creates a queue. The checker finds its log entry by name and settings. Among identical requests, only the
-//! first creates the queue.
+//! Creates a queue. The call is recorded with the queue's name and settings, so that it can be matched to its
+//! Raft log entry. If several clients send the same request, only the first creates the queue.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Creates a subscription and records the call. Its result is checked later against the reference model.
+//! Creates a subscription (a consumer group) on a queue and records the call. The result is checked later, by
+//! replaying the Raft log against a reference model.
 
 use quorate_client::{Start, SubscriptionSettings};
 

@@ -1,4 +1,5 @@
-//! Changes how many unacknowledged messages a consumer may hold. This call has no response.
+//! Changes a consumer's credit (prefetch limit): how many unacknowledged messages it may hold. The call is
+//! recorded, but has no response.
 
 use super::Consumer;
 use crate::history::Call;

@@ -1,4 +1,5 @@
-//! Drains a member so that it avoids leadership, or undoes that. If all members are drained, one still leads.
+//! Marks a node as drained, so that it avoids being leader, or clears that mark. If all nodes are drained,
+//! one of them still leads.
 
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;

@@ -1,4 +1,5 @@
-//! Wrappers that each make one kind of client call and record its request and response in the history.
+//! Wrappers around the client API. Each makes one kind of call and records its request and response, for the
+//! simulator to check later.
 
 pub(crate) mod ack;
 pub(crate) mod attach;

@@ -1,4 +1,5 @@
-//! Moves parked (dead-lettered) messages to another queue, or edits one.
+//! Moves dead-lettered ("parked") messages to another queue, or republishes one to its own queue with a new
+//! body.
 
 use std::time::Duration;
 

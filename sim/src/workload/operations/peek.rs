@@ -1,4 +1,4 @@
-//! Reads messages without consuming them. The response reports the log index at which it was served.
+//! Reads messages without consuming them, and records the response and the log index at which it was served.
 
 use quorate_client::{MessageState, Peek, Peeked, QueueStat};
 

@@ -1,6 +1,5 @@
-//! Publishes one message. The checker finds its log entry by the unique number in the body.
-//!
-//! A resend is recorded as a separate call with the same number.
+//! Publishes one message and records the call. A unique number in the body lets the call be matched to its
+//! Raft log entry. A resend is recorded as a separate call with the same number.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! Returns a delivered message to its queue, optionally with a delay. The checker finds its log entry by
-//! queue, position and lease token.
+//! Returns a delivered message to its queue without counting a failure, optionally with a delay. The call is
+//! recorded with the queue, message offset and delivery number, so that it can be matched to its Raft log
+//! entry.
 
 use std::time::Duration;
 

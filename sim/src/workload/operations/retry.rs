@@ -1,5 +1,5 @@
-//! Reports a delivery as failed so that it is retried. The checker finds its log entry by queue, position and
-//! lease token.
+//! Reports that processing a message failed, so that it is redelivered. The call is recorded with the queue,
+//! message offset and delivery number, so that it can be matched to its Raft log entry.
 
 use std::time::Duration;
 

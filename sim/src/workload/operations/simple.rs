@@ -1,4 +1,5 @@
-//! Operations that take one client call.
+//! Wrappers for the API operations that need only one client call, such as deleting a queue. Each makes the
+//! call and records it for later checking.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Calls the `Topology` service, which manages exchanges and bindings.
+//! Makes a random call to the `Topology` API, which declares, lists and removes exchanges, bindings and
+//! queues.
 
 use std::time::Duration;
 

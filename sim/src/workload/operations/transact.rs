@@ -1,4 +1,5 @@
-//! Commits a transaction. Each writes a unique key, by which the checker finds its log entry.
+//! Commits a transaction and records the call. Each transaction also writes a unique key to the key-value
+//! store, so that the call can be matched to its Raft log entry.
 
 use std::time::Duration;
 

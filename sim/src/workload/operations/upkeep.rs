@@ -1,4 +1,5 @@
-//! Asks a member to compact or scrub its files. The other checks verify that clients are unaffected.
+//! Asks a node to compact its database file or to verify its stored data (a scrub). Neither may affect the
+//! results that other clients see.
 
 use std::time::Duration;
 
