@@ -56,6 +56,37 @@ fn the_command_line_sets_up_a_dead_letter_exchange() {
     assert!(cluster.quorate(&["export"]).ok().stderr.contains("omitted the exchanges"));
 }
 
+#[test]
+fn dead_letter_for_a_missing_exchange_is_reported_and_survives_a_crash() {
+    let mut cluster = Cluster::start(1, &[]);
+    let run = |cluster: &Cluster, line: &str| cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok();
+    for line in [
+        "queue create jobs --dead-letter-exchange late",
+        "publish jobs kept",
+        "receive jobs --count 1 --park",
+    ] {
+        run(&cluster, line);
+    }
+    for line in ["stat jobs", "explain jobs", "queue show jobs"] {
+        let warning = run(&cluster, line).stderr;
+        assert!(warning.contains(r#"pending copies for the exchange "late": 1"#), "{line}: {warning}");
+    }
+    until("the metric", s(30), || {
+        let metrics = cluster.nodes()[0].get("/metrics").1;
+        metrics
+            .lines()
+            .any(|line| line.starts_with("quorate_queue_pending_copies{") && line.ends_with(" 1"))
+            .then_some(())
+    });
+    cluster.kill(0);
+    cluster.start_all();
+    for line in ["exchange create late --type fanout", "queue create dead", "exchange bind late dead"] {
+        run(&cluster, line);
+    }
+    assert_eq!(run(&cluster, "receive dead --count 1 --wait 30s --body").stdout, "kept\n");
+    assert_eq!(run(&cluster, "stat jobs").stderr, "");
+}
+
 async fn publish(client: &Client, exchange: &str, key: &str) -> Result<(), Error> {
     let message = Message::new(Bytes::new()).subject(key);
     client

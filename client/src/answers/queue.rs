@@ -119,8 +119,7 @@ pub struct QueueStat {
     pub dropped: u64,
     /// Copies published by forward rules.
     pub forwarded: u64,
-    /// Copies that forward rules could not publish, because the target queue was full or deleted, or the
-    /// message came from it.
+    /// Dead letters and forwarded copies that were dropped, for example to end a cycle.
     pub not_forwarded: u64,
     /// Positions not yet scanned after creation or a seek. The other counts exclude them.
     pub unseen: u64,

@@ -244,6 +244,16 @@ groups:
           summary: "Messages are being parked in queue {{ $labels.queue }}"
           description: "{{ $value }} messages were parked in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} in the last 30 minutes."
           runbook_url: docs/operations/runbooks/QuorateParkedGrow.md
+      - alert: QuorateCopiesPending
+        expr: max by (job, namespace, queue_namespace, queue) (quorate_queue_pending_copies) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Dead letters of queue {{ $labels.queue }} cannot be delivered"
+          description: "{{ $value }} dead letters or forwarded copies of {{ $labels.queue }} in {{ $labels.job }} are waiting for their targets."
+          runbook_url: docs/operations/runbooks/QuorateCopiesPending.md
       - alert: QuorateQueueNotConsumed
         # Leased messages count as consumption, even if no consumer is connected.
         expr: |

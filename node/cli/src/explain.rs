@@ -24,7 +24,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
-    let subs = of.client()?.subscriptions(&of.queue);
+    let client = of.client()?;
+    let subs = client.subscriptions(&of.queue);
     let look = async |frame: &mut Frame| {
         let obstacles = subs.explain(&of.sub).await?;
         if frame.format == Format::Json {
@@ -35,7 +36,9 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         }
         obstacles.iter().try_for_each(|obstacle| frame.line(&text(obstacle, &of)))
     };
-    of.show(look).await
+    of.show(look).await?;
+    crate::queue::check::warn_about(&client.queues(), &of.queue).await;
+    Ok(())
 }
 
 /// What an obstacle is, and what helps.

@@ -39,7 +39,9 @@ pub(super) async fn run(Args { of }: Args) -> Result<(), Failure> {
         before = Some((now, stat.last_position));
         figures(frame, &stat, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
-    of.show(look).await
+    of.show(look).await?;
+    crate::queue::check::warn_about(&queues, &of.queue).await;
+    Ok(())
 }
 
 /// Messages published a second between two looks: positions have no gaps. Not after the queue was made anew.

@@ -34,6 +34,7 @@ pub mod memory;
 pub mod message;
 mod names;
 mod ops;
+mod outbox;
 mod owner;
 mod precheck;
 mod quotas;
@@ -66,7 +67,7 @@ pub use versions::{ApplyError, Unreadable, Versions};
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has all of
 /// them.
-pub const FORMAT_VERSION: u32 = 5;
+pub const FORMAT_VERSION: u32 = 6;
 
 /// Whether internal checks are on that cost too much in production.
 const CHECKS: bool = cfg!(any(debug_assertions, feature = "checks"));

@@ -52,8 +52,21 @@ pub const SWEEP_ROWS_MIN: u64 = 256;
 /// Rows that an entry touches in any case to forward messages, however much else there is to do.
 pub const FORWARD_ROWS_MIN: u64 = 1024;
 
-/// Messages that wait to be forwarded when an entry has no room for them. Of more no copy is made.
+/// Before version 6: messages that wait to be forwarded, in all namespaces. Further copies are dropped.
 pub const FORWARDS_WAITING_MAX: u64 = 100_000;
+
+/// A queue with this many pending copies refuses publishes.
+pub const PENDING_COPIES_MAX: u64 = 100_000;
+/// The same in bytes.
+pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Shortest wait before a blocked outbox is tried again.
+pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
+/// Longest wait before a blocked outbox is tried again.
+pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
+
+/// Users that a binding or dead-letter exchange remembers as its owners.
+pub const OWNERS_MAX: usize = 8;
 
 /// Rows that an entry touches in any case to hand out messages, however much else there is to do.
 pub const ASSIGN_ROWS_MIN: u64 = 2048;

@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use quorate_simpoint::{Bug, planted};
 
 use crate::command::{Grant, Permission, Subject};
+use crate::limits::OWNERS_MAX;
 use crate::names::UserName;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::key;
@@ -17,7 +18,32 @@ use crate::versions::OWNERS;
 /// The owner of what the current command sets up in a namespace.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
     let namespace = if namespace.is_empty() { "default" } else { namespace };
-    (tx.version >= OWNERS && tx.caller != 0).then(|| Owner { user: tx.caller, namespace: namespace.into() })
+    (tx.version >= OWNERS && tx.caller != 0).then(|| Owner {
+        user: tx.caller,
+        namespace: namespace.into(),
+        others: Vec::new(),
+    })
+}
+
+/// The same, together with the earlier owners of the same topology that still exist.
+pub(crate) fn joined<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: &str,
+    before: Option<&Owner>,
+) -> Result<Option<Owner>, StoreError> {
+    let Some(mut owner) = current(tx, namespace) else { return Ok(None) };
+    for id in before.into_iter().flat_map(Owner::users) {
+        if id != owner.user && owner.others.len() + 1 < OWNERS_MAX && user(&tx.rows, id)?.is_some() {
+            owner.others.push(id);
+        }
+    }
+    Ok(Some(owner))
+}
+
+impl Owner {
+    fn users(&self) -> impl Iterator<Item = u64> {
+        [self.user].into_iter().chain(self.others.iter().copied())
+    }
 }
 
 /// A user's name and record, by id.
@@ -39,24 +65,42 @@ impl Owners {
         permission: Permission,
         subject: Subject<'_>,
     ) -> Result<bool, StoreError> {
-        let Some(owner) = owner.filter(|_| !planted(Bug::OwnerIgnored)) else { return Ok(true) };
-        let grants = match self.0.entry(owner.user) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(user(rows, owner.user)?.map_or_else(Vec::new, |(_, row)| row.user.grants))
-            }
-        };
-        Ok(grants.iter().any(|grant| grant.permits(&owner.namespace, permission, subject)))
+        self.any(rows, owner, |may| may(permission, subject))
     }
 
-    /// Whether the owner may read one queue and publish to the other.
+    /// Whether one of the owners may read one queue and publish to the other.
     pub(crate) fn may_forward(
         &mut self,
         rows: &impl Read,
         owner: Option<&Owner>,
         (from, to): (&str, &str),
     ) -> Result<bool, StoreError> {
-        let mut may = |permission, queue| self.may(rows, owner, permission, Subject::Queue(queue));
-        Ok(may(Permission::Publish, to)? && (may(Permission::Consume, from)? || may(Permission::Peek, from)?))
+        let (from, to) = (Subject::Queue(from), Subject::Queue(to));
+        self.any(rows, owner, |may| {
+            may(Permission::Publish, to) && (may(Permission::Consume, from) || may(Permission::Peek, from))
+        })
+    }
+
+    fn any(
+        &mut self,
+        rows: &impl Read,
+        owner: Option<&Owner>,
+        suffices: impl Fn(&dyn Fn(Permission, Subject<'_>) -> bool) -> bool,
+    ) -> Result<bool, StoreError> {
+        let Some(owner) = owner.filter(|_| !planted(Bug::OwnerIgnored)) else { return Ok(true) };
+        for id in owner.users() {
+            let grants = match self.0.entry(id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(user(rows, id)?.map_or_else(Vec::new, |(_, row)| row.user.grants))
+                }
+            };
+            if suffices(&|permission, subject| {
+                grants.iter().any(|grant| grant.permits(&owner.namespace, permission, subject))
+            }) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }

@@ -12,7 +12,7 @@ use crate::store::{Read, StoreError};
 use crate::subs::capacity::refusal_of;
 use crate::tables::row::{self, Producer, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
-use crate::{lookup, quotas, receipts};
+use crate::{lookup, outbox, quotas, receipts};
 
 /// Whether a queue or one of its subscriptions has a limit, so that what is published to it may be refused;
 /// nothing if there is no such queue.
@@ -28,7 +28,7 @@ pub fn is_limited(store: &impl Read, namespace: &str, queue: &str) -> Result<Opt
     let (row, subs) = rows(store, id)?;
     let quota = quotas::holds(store, id.namespace)?.quotas().bytes;
     let has_limit = row.settings.max_length != 0 || row.settings.max_bytes != 0 || quota != 0;
-    Ok(Some(has_limit || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0)))
+    Ok(Some(has_limit || row.pending > 0 || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0)))
 }
 
 pub(crate) fn queue(store: &impl Read, namespace: &str, queue: &str) -> Result<(), Stop> {
@@ -91,6 +91,9 @@ fn room(store: &impl Read, id: QueueId, attributes: u32, lengths: &[u32]) -> Res
     let more = lengths.iter().copied().map(u64::from).sum();
     quotas::check_bytes(&quotas::holds(store, id.namespace)?, more)?;
     let (queue, subs) = rows(store, id)?;
+    if !lengths.is_empty() {
+        outbox::check_pressure(&queue)?;
+    }
     match refusal_of(&queue, &subs, lengths, || lookup::subs(store, id))? {
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),

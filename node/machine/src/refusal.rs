@@ -174,6 +174,17 @@ pub enum Refusal {
         /// How much is allowed.
         limit: u64,
     },
+    /// Too many of the queue's dead letters or forwarded copies wait for their targets.
+    #[error(
+        "the queue is full: {messages} dead letters or forwarded copies ({bytes} bytes) are waiting for \
+         their targets; `quorate queue show` says why"
+    )]
+    CopiesPending {
+        /// How many wait.
+        messages: u64,
+        /// Their size.
+        bytes: u64,
+    },
     /// A subscription's `max_lag` is reached.
     #[error("subscription {subscription} is full: {holds} of {limit} messages, and the publish adds {more}")]
     LagReached {

@@ -121,6 +121,11 @@ impl<T: Header> Slots<T> {
         Ok(&mut slot.row)
     }
 
+    /// The row, if it is loaded and exists.
+    pub(crate) fn loaded(&self, id: T::Id) -> Option<&T> {
+        self.slots.get(&id)?.row.as_ref()
+    }
+
     /// The other rows are not written back.
     pub(crate) fn retain(&mut self, stays: impl Fn(&T::Id) -> bool) {
         self.slots.retain(|id, _| stays(id));

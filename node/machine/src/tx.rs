@@ -32,6 +32,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) traced: Vec<(QueueId, Event)>,
     /// What is to be forwarded after the commands.
     pub(crate) unsent: Vec<Unsent>,
+    /// The outboxes to retry after the commands. A tick has removed their timers.
+    pub(crate) due_outboxes: Vec<Key>,
     /// Acknowledgements and publishes that were answered, and are not written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
@@ -83,6 +85,7 @@ impl<'a, S: Store> Tx<'a, S> {
             steps: Vec::new(),
             traced: Vec::new(),
             unsent: Vec::new(),
+            due_outboxes: Vec::new(),
             deferred: Deferred::default(),
             receipts: Receipts::default(),
             some_unsent: None,
@@ -219,6 +222,11 @@ impl<'a, S: Store> Tx<'a, S> {
         let found = self.rows.first(&key::all_unsent(), &key::all_garbage_bodies().end())?.is_some();
         self.some_unsent = Some(found);
         Ok(found)
+    }
+
+    /// False if the queue is known to have no pending copies. Reads nothing.
+    pub(crate) fn may_have_pending(&self, id: QueueId) -> bool {
+        self.queues.loaded(id).is_none_or(|queue| queue.pending > 0)
     }
 
     /// No position, token or version below this is given out any more: see

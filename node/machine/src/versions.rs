@@ -37,6 +37,9 @@ pub const PAGED_LANES: u32 = 4;
 /// Adds exchanges, queue options, consumer roles, wider queue names, priorities above 9, and the flag that
 /// marks a redelivery.
 pub const EXCHANGES: u32 = 5;
+/// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings and
+/// dead-letter exchanges have several owners.
+pub const OUTBOXES: u32 = 6;
 
 /// The versions of entries and rows that a program reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -59,6 +59,8 @@ pub enum Kind {
     Kv,
     /// An unused queue expires; the steps after it are of its deletion.
     Unused,
+    /// The outbox that `first` names is due; [`Kind::Retried`] follows after the commands.
+    Outbox,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.
     Unparked,
@@ -86,8 +88,12 @@ pub enum Kind {
     /// A subscription has not looked at what was published from there on. Of a publish.
     Unseen,
     /// Copies of as many messages as `end` says were forwarded, or could not be, the first of those that
-    /// waited; the steps after it are of their publishes. Of an entry, after its commands.
+    /// waited; the steps after it are of their publishes. The next `first` were moved to their outbox without
+    /// an attempt. Of an entry, after its commands.
     Forwarded,
+    /// As many copies as `end` says were tried, of the outbox that `first` names; the steps after it are of
+    /// their publishes. Of an entry, before [`Kind::Forwarded`].
+    Retried,
     /// The messages from `first` to `end` continue the chunk of an earlier publish of this entry. Of a
     /// publish.
     Joined,

@@ -364,7 +364,9 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::OutOfRange { .. } => Reason::OutOfRange,
         Refusal::UnknownMessage(_) | Refusal::UnknownId(_) => Reason::UnknownMessage,
         Refusal::NotDelayed(_) => Reason::NotDelayed,
-        Refusal::QueueFull { .. } | Refusal::LagReached { .. } => Reason::QueueFull,
+        Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
+            Reason::QueueFull
+        }
         Refusal::Unroutable(_) => Reason::Unroutable,
         Refusal::PreconditionFailed { .. } => Reason::PreconditionFailed,
         Refusal::LimitReached { .. } => Reason::LimitReached,
@@ -403,6 +405,9 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::UnknownToken(name) => facts([("token", name)]),
         Refusal::QueueFull { what, holds, more, limit } => {
             facts([("what", what), ("holds", holds), ("more", more), ("limit", limit)])
+        }
+        Refusal::CopiesPending { messages, bytes } => {
+            facts([("what", &"pending copies"), ("holds", messages), ("bytes", bytes)])
         }
         Refusal::LagReached { subscription, holds, more, limit } => facts([
             ("subscription", subscription),

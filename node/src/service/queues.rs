@@ -4,6 +4,7 @@ use quorate_machine::command::{CreateQueue, DeleteQueue, Permission, Purge, Resc
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace, Warning};
 use quorate_machine::store::Read;
+use quorate_machine::tables::Blocked;
 use quorate_storage::state::StateReader;
 
 use super::access::{Need, Subject};
@@ -214,7 +215,7 @@ fn describe(queue: &str, warning: &Warning) -> String {
                            it and set it again";
     match warning {
         Warning::NoTarget(sub, to) => {
-            format!("{queue}/{sub} forwards to the queue {to}, which does not exist; nothing is forwarded")
+            format!("{queue}/{sub} forwards to the queue {to}, which does not exist; copies wait for it")
         }
         Warning::RuleStopped(sub, to) => {
             format!("the forward rule from {queue}/{sub} to {to} is stopped: {STOPPED}")
@@ -224,6 +225,27 @@ fn describe(queue: &str, warning: &Warning) -> String {
              to a queue that it came from, so it can be lost there; for delayed retries, use a backoff"
         ),
         Warning::RouteStopped(route) => format!("the route {route} to {queue} is stopped: {STOPPED}"),
+        Warning::CopiesBlocked(to, count, why) => {
+            let why = match why {
+                Blocked::NotPermitted => {
+                    "the user who set this up was deleted or lacks a permission; restore the grant, or let \
+                     another user declare the queue again, or remove and set the rule"
+                }
+                Blocked::NoQueue => "it does not exist; create it",
+                Blocked::Full | Blocked::Unspecified => {
+                    "it or the namespace is full; consume from it, or raise the limit"
+                }
+                Blocked::Unsuitable => "it retains the latest message per key, and the next copy has no key",
+                Blocked::Unroutable => {
+                    "the exchange does not exist, or no working binding or queue matches the next copy"
+                }
+            };
+            format!("{queue} has pending copies for the {to}: {count}. They are retried, but {why}")
+        }
+        Warning::CopiesDropped(count) => format!(
+            "{queue} has dropped dead letters: {count}. They matched no binding and x-dead-letter-strategy is \
+             not at-least-once, or they formed a cycle"
+        ),
     }
 }
 

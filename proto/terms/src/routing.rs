@@ -9,6 +9,23 @@ pub const ROUTING_KEY_HEADER: &str = "quorate-routing-key";
 /// One [`Death`] each, the latest first.
 pub const DEATH_HEADER: &str = "quorate-death";
 
+/// A label of every queue and exchange that was declared over AMQP.
+pub const AMQP_DURABLE_LABEL: &str = "amqp.durable";
+/// Precedes the name of a label that came from an AMQP policy.
+pub const AMQP_POLICY_PREFIX: &str = "amqp.policy.";
+
+/// Whether a queue with these labels drops a dead letter that matches no binding, as RabbitMQ does by default.
+/// That applies only to AMQP queues whose `x-dead-letter-strategy` is absent or `at-most-once`.
+pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
+    let (mut is_amqp, mut keeps) = (false, false);
+    for (name, value) in labels {
+        is_amqp |= name == AMQP_DURABLE_LABEL;
+        let name = name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name);
+        keeps |= name == "x-dead-letter-strategy" && value != "at-most-once";
+    }
+    is_amqp && !keeps
+}
+
 /// How often a queue dead-lettered a message for one reason. The other fields describe the first time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death<'a> {

@@ -369,7 +369,9 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::LimitReached { .. } => "LIMIT_REACHED",
         Refusal::PreconditionFailed { .. } => "PRECONDITION_FAILED",
         Refusal::Unroutable(_) => "UNROUTABLE",
-        Refusal::QueueFull { .. } | Refusal::LagReached { .. } => "QUEUE_FULL",
+        Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
+            "QUEUE_FULL"
+        }
         Refusal::UnknownProducer => "UNKNOWN_PRODUCER",
         Refusal::ProducerFenced { .. } | Refusal::ProducerTaken { .. } => "PRODUCER_FENCED",
         Refusal::SequenceGap { .. } => "SEQUENCE_GAP",

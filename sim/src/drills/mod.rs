@@ -7,6 +7,7 @@ mod amqp;
 mod backups;
 mod clock;
 mod compact;
+mod conservation;
 mod drain;
 mod failover;
 mod forward;
@@ -70,6 +71,8 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
+    /// Dead letters for full, deleted and unbound targets, while leaders die.
+    Conservation,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -102,6 +105,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Install => install::run(stage),
         Drill::Stale => stale::run(stage),
         Drill::Amqp => amqp::run(stage),
+        Drill::Conservation => conservation::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

@@ -16,7 +16,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
-const WELL: [(&str, &str, &str); 27] = [
+const WELL: [(&str, &str, &str); 28] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -42,6 +42,7 @@ const WELL: [(&str, &str, &str); 27] = [
     ("quorate_queue_leased queue=q", "0", ""),
     ("quorate_queue_delayed queue=q", "0", ""),
     ("quorate_queue_parked queue=q", "0", ""),
+    ("quorate_queue_pending_copies queue=q", "0", ""),
     ("quorate_queue_consumers queue=q", "1", ""),
     ("quorate_queue_oldest_age_seconds queue=q", "20", ""),
 ];
@@ -51,7 +52,7 @@ const WELL: [(&str, &str, &str); 27] = [
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
 type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
 
-const CASES: [Case; 31] = [
+const CASES: [Case; 32] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -178,6 +179,10 @@ const CASES: [Case; 31] = [
         &[(45, &[]), (55, &["QuorateBackupOld"]), (65, &[])],
     ),
     (&[("n1 quorate_queue_parked", "0x9 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),
+    (
+        &[("n1 quorate_queue_pending_copies", "0x9 3x19 0x30")],
+        &[(13, &[]), (17, &["QuorateCopiesPending"]), (40, &[])],
+    ),
     // A subscription that is new.
     (&[("n1 quorate_queue_parked queue=new", "_x10 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),
     (

@@ -1,4 +1,4 @@
-//! Shows warnings about a queue's forward rules and routes.
+//! Shows warnings about a queue's forward rules, routes and pending copies.
 
 use quorate_client::Queues;
 

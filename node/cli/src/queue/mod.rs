@@ -203,7 +203,7 @@ async fn delete(args: Destroy) -> Result<(), Failure> {
     queues.delete(&args.name).await?;
     for source in sources {
         crate::output::warn(&format!(
-            "{source} forwards to {}; nothing is forwarded until it exists again",
+            "{source} forwards to {}; its copies wait until the queue exists again",
             args.name
         ));
     }

@@ -3,7 +3,10 @@
 use quorate_machine::command::DeadLetter;
 use quorate_machine::limits::DEATH_RECORDS_MAX;
 use quorate_machine::message::{Header, Message};
+use quorate_machine::reply::Refusal;
+use quorate_machine::tables::Blocked;
 
+use crate::forward::Sent;
 use crate::given_up::Unsent;
 use crate::naive::{self, Naive};
 use crate::namespaces::{parts, path};
@@ -34,10 +37,16 @@ fn unrejected(deaths: &[String]) -> Vec<&str> {
 }
 
 impl Naive {
-    pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter) -> Option<&'static str> {
-        let (namespace, (owner, from)) = (parts(&one.to).0, &one.owner);
-        let mut copy =
-            Message { id: String::new(), delay_ms: 0, deliver_at_ms: 0, ttl_ms: 0, ..one.copy.clone()? };
+    /// The copy with its history, and the queues that it must not return to.
+    fn dead_copy(&self, one: &Unsent, to: &DeadLetter) -> Result<(Message, Vec<String>), &'static str> {
+        let from = &one.source;
+        let mut copy = Message {
+            id: String::new(),
+            delay_ms: 0,
+            deliver_at_ms: 0,
+            ttl_ms: 0,
+            ..one.copy.clone().unwrap_or_default()
+        };
         let exchange = take(&mut copy, EXCHANGE).into_iter().next().unwrap_or_default();
         let (mut keys, mut deaths) = (take(&mut copy, KEY), take(&mut copy, DEATH));
         if keys.is_empty() {
@@ -46,41 +55,95 @@ impl Naive {
         let was_rejected =
             copy.headers.contains(&Header { name: "forwarded-on".into(), value: "parked".into() });
         if one.from.2.as_word() != "parked" && !was_rejected && unrejected(&deaths).contains(&from.as_str()) {
-            return Some("it came from there");
+            return Err("it came from there");
         }
         let head = format!("{from}\n{}\n", one.from.2.as_word());
         let first = format!("{head}0\n{}\n{}\n{exchange}\n{}", deaths.len(), self.now_ms, keys[0]);
         let before = deaths.extract_if(.., |death| death.starts_with(&head)).next().unwrap_or(first);
         let (count, rest) = before[head.len()..].split_once('\n').expect("a count");
         deaths.insert(0, format!("{head}{}\n{rest}", count.parse::<u64>().expect("a count") + 1));
+        let visited: Vec<String> = unrejected(&deaths).into_iter().map(str::to_owned).collect();
+        if self.has_outboxes && visited.len() <= DEATH_RECORDS_MAX {
+            deaths.truncate(DEATH_RECORDS_MAX);
+        }
         if deaths.len() > DEATH_RECORDS_MAX {
-            return Some("it came through too many queues");
+            return Err("it came through too many queues");
         }
         let keys = to.routing_key.clone().map_or(keys, |key| vec![key]);
-        for (name, values) in [(EXCHANGE, vec![to.exchange.clone()]), (KEY, keys), (DEATH, deaths.clone())] {
+        for (name, values) in [(EXCHANGE, vec![to.exchange.clone()]), (KEY, keys), (DEATH, deaths)] {
             copy.headers
                 .extend(values.into_iter().map(|value| Header { name: name.into(), value: value.into() }));
         }
+        Ok((copy, visited))
+    }
 
-        let reached = self.reached(namespace, &copy);
-        let mut problem = reached.is_empty().then_some("it cannot be routed");
-        for queue in reached {
-            if !self.may_pass(
-                *owner,
-                namespace,
-                from,
-                if to.exchange.is_empty() { &queue } else { &to.exchange },
-            ) {
-                problem = Some("the rule's owner lacks permission");
-            } else if unrejected(&deaths).contains(&queue.as_str()) {
-                problem = Some("it came from there");
-            } else if let Ok(placed) = self.deliver((namespace, &queue), std::slice::from_ref(&copy)) {
-                self.queues.get_mut(&path(namespace, &queue))?.messages.last_mut()?.was_forwarded |=
-                    !placed[0].duplicate;
+    pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter, owners: &[u64]) -> Sent {
+        let (copy, visited) = match self.dead_copy(one, to) {
+            Ok(prepared) => prepared,
+            Err(why) => return Sent::Dropped(why),
+        };
+        let namespace = parts(&one.to).0;
+        let send = |model: &mut Self, queue: &String| {
+            let entry = if to.exchange.is_empty() { queue } else { &to.exchange };
+            if !owners.iter().any(|owner| model.may_pass(*owner, namespace, &one.source, entry)) {
+                Sent::Blocked(Blocked::NotPermitted)
+            } else if visited.contains(queue) {
+                Sent::Dropped("it came from there")
             } else {
-                problem = Some("a queue rejected it");
+                model.store_dead_letter((namespace, queue), &copy)
+            }
+        };
+        let is_here = self.space(namespace).is_ok_and(|space| space.id == one.namespace);
+        if let Some(queue) = &one.only {
+            let exists = is_here && self.queue(namespace, queue).is_ok();
+            return if exists { send(self, queue) } else { Sent::Blocked(Blocked::NoQueue) };
+        }
+        let reached = self.reached(namespace, &copy, true);
+        if reached.is_empty() || !is_here {
+            let drops = self.has_outboxes && self.drops_unroutable(one, to, &copy);
+            return if drops {
+                Sent::Dropped("it cannot be routed")
+            } else {
+                Sent::Blocked(Blocked::Unroutable)
+            };
+        }
+        let mut result = Sent::HandedOn;
+        for queue in reached {
+            let own = Unsent { only: Some(queue.clone()), ..one.clone() };
+            let is_behind = self.has_outboxes && self.outbox_of(&own).is_some();
+            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { send(self, &queue) } {
+                Sent::Blocked(why) if self.has_outboxes => self.postpone(own, why),
+                sent => {
+                    result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped)
+                }
             }
         }
-        problem
+        result
+    }
+
+    fn store_dead_letter(&mut self, to: (&str, &str), copy: &Message) -> Sent {
+        match self.deliver(to, std::slice::from_ref(copy)) {
+            Ok(placed) => {
+                let last = self.queues.get_mut(&path(to.0, to.1)).and_then(|queue| queue.messages.last_mut());
+                last.expect("the copy, or its duplicate").was_forwarded |= !placed[0].duplicate;
+                Sent::Stored
+            }
+            Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
+            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
+            Err(_) => Sent::Blocked(Blocked::Full),
+        }
+    }
+
+    /// Only an AMQP queue without `at-least-once` does, and only if the exchange exists and has no binding.
+    fn drops_unroutable(&mut self, one: &Unsent, to: &DeadLetter, copy: &Message) -> bool {
+        let Some(source) = self.queues.values().find(|queue| queue.id == one.from.0) else { return false };
+        let labels = &source.declared.options.labels;
+        let is_amqp = labels.iter().any(|label| label.name == "amqp.durable");
+        let mut strategies = labels.iter().filter(|label| label.name.ends_with("x-dead-letter-strategy"));
+        let is_lossy = is_amqp && strategies.all(|label| label.value == "at-most-once");
+        let namespace = parts(&one.to).0;
+        let exists = to.exchange.is_empty()
+            || self.topology(namespace).is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
+        is_lossy && exists && self.reached(namespace, copy, false).is_empty()
     }
 }

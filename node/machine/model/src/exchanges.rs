@@ -14,13 +14,13 @@ use quorate_machine::reply::{Outcome, Placed, PositionRun, Refusal, Reply, Trans
 use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
 
-/// The exchanges and bindings of a namespace, each with its owner.
+/// The exchanges and bindings of a namespace, each with its owners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     /// By name.
     pub exchanges: BTreeMap<String, (Exchange, u64)>,
     /// In no order.
-    pub bindings: Vec<(Binding, u64)>,
+    pub bindings: Vec<(Binding, Vec<u64>)>,
 }
 
 impl Default for Topology {
@@ -105,7 +105,9 @@ impl Naive {
     }
 
     pub(crate) fn bind(&mut self, Bind { namespace, binding, remove }: &Bind) -> Outcome {
-        let (queue, owner) = (self.queue(namespace, &binding.target).map(drop), self.owner);
+        let queue = self.queue(namespace, &binding.target).map(drop);
+        let before = self.topology(namespace)?.bindings.iter().find(|(one, _)| one == binding).cloned();
+        let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
         let topology = self.topology(namespace)?;
         if *remove {
             topology.unbind(|one| one == binding);
@@ -118,7 +120,7 @@ impl Naive {
             queue?
         }
         topology.bindings.retain(|(one, _)| one != binding);
-        topology.bindings.push((binding.clone(), owner));
+        topology.bindings.push((binding.clone(), owners));
         Ok(Reply::Done)
     }
 
@@ -128,8 +130,13 @@ impl Naive {
             && self.may(owner, namespace, &[Permission::Publish], (Resource::Queue, to))
     }
 
-    /// The queues that a message reaches.
-    pub(crate) fn reached(&self, namespace: &str, message: &Message) -> BTreeSet<String> {
+    /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.
+    pub(crate) fn reached(
+        &self,
+        namespace: &str,
+        message: &Message,
+        checks_owners: bool,
+    ) -> BTreeSet<String> {
         let topology = self
             .space(namespace)
             .ok()
@@ -147,11 +154,17 @@ impl Naive {
             if !exchanges.contains(name) {
                 continue;
             }
-            let may_read =
-                |owner| self.may(owner, namespace, &[Permission::Consume], (Resource::Queue, name));
-            let own = topology.bindings.iter().filter(|(one, owner)| one.source == *name && may_read(*owner));
+            let may_read = |owner: &u64| {
+                !checks_owners || self.may(*owner, namespace, &[Permission::Consume], (Resource::Queue, name))
+            };
+            let own = topology
+                .bindings
+                .iter()
+                .filter(|(one, owners)| one.source == *name && owners.iter().any(may_read));
             let matched: Vec<_> = own.filter(|(one, _)| is_match(exchange.kind(), one, message)).collect();
-            if matched.is_empty() && self.may_pass(*owner, namespace, name, &exchange.alternate) {
+            if matched.is_empty()
+                && (!checks_owners || self.may_pass(*owner, namespace, name, &exchange.alternate))
+            {
                 exchanges.insert(exchange.alternate.clone());
             }
             for (one, _) in matched {
@@ -212,7 +225,7 @@ impl Naive {
         let first = command.publish.iter().take(nth as usize).map(|one| one.lengths.len() as u32).sum();
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
         for (index, message) in (first..).zip(messages) {
-            let reached = self.reached(namespace, &message);
+            let reached = self.reached(namespace, &message, true);
             match (reached.is_empty(), command.tolerance()) {
                 (true, Tolerance::None) => {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));

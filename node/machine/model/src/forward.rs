@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Forward, ForwardOn, Permission, Resource};
+use quorate_machine::command::{Forward, ForwardOn};
 use quorate_machine::message::{self, Header};
 use quorate_machine::reply::Refusal;
-use quorate_machine::tables::EventKind;
+use quorate_machine::tables::{Blocked, EventKind};
 use quorate_machine::work::Kind;
 
 use crate::event::Event;
@@ -16,6 +16,26 @@ use crate::namespaces::{parts, path};
 
 /// From so many queues a message is forwarded, one after the other.
 const THROUGH_MAX: usize = 8;
+
+/// The result of one attempt to copy a message.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Sent {
+    Stored,
+    /// Each of its queues gets it from an outbox.
+    HandedOn,
+    Blocked(Blocked),
+    Dropped(&'static str),
+}
+
+impl Sent {
+    pub(crate) fn problem(self) -> Option<&'static str> {
+        match self {
+            Self::Stored | Self::HandedOn => None,
+            Self::Blocked(why) => Some(why.as_reason()),
+            Self::Dropped(why) => Some(why),
+        }
+    }
+}
 
 /// Whether a subscription of a queue can have such rules.
 pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
@@ -99,16 +119,27 @@ impl Naive {
                     let message = &queue.messages[(position - 1 - queue.before) as usize];
                     let to = sub.forward.to(on);
                     let dead_letter = queue.declared.options.dead_letter.clone().filter(|_| to.is_empty());
-                    let (copy, owner) = match dead_letter {
-                        None => (copy(message, said, (&sub.names.0, to), self.is_first_version), sub.owner),
-                        Some(_) => (Some(message.with_history()), queue.declared.owner),
+                    let (copy, owners, subscription) = match dead_letter {
+                        None => (
+                            copy(message, said, (&sub.names.0, to), self.is_first_version),
+                            vec![sub.owner],
+                            sub.names.1.clone(),
+                        ),
+                        Some(_) => {
+                            (Some(message.with_history()), queue.declared.owners.clone(), String::new())
+                        }
                     };
-                    let (to, owner) = (path(namespace, to), (owner, sub.names.0.clone()));
                     self.given_up.push(Unsent {
                         from: (queue.id, sub.id, on),
                         position,
-                        to,
-                        owner,
+                        to: path(namespace, to),
+                        namespace: queue.namespace,
+                        owners,
+                        source: sub.names.0.clone(),
+                        subscription,
+                        bytes: message.bytes.len() as u64,
+                        only: None,
+                        is_purged: false,
                         copy,
                         dead_letter,
                     });
@@ -121,6 +152,8 @@ impl Naive {
     pub(crate) fn forward_all(&mut self) {
         self.line_up();
         self.forwarded.clear();
+        self.apply_pressure(false);
+        self.retry_outboxes();
         let is_asked = self.told.is_some();
         let step = take_first(&mut self.told, |step| step.kind == Kind::Forwarded);
         let most = step.map_or(if is_asked { 0 } else { u64::MAX }, |step| step.end);
@@ -134,11 +167,20 @@ impl Naive {
                 }
                 break;
             };
-            self.send(next);
-            self.queues.values_mut().for_each(Queue::tidy);
-            self.note_given_up();
-            self.line_up();
+            let is_behind = self.has_outboxes && self.outbox_of(&next).is_some();
+            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { self.send(&next, &next.owners) }
+            {
+                Sent::Blocked(why) if self.has_outboxes => self.postpone(next, why),
+                sent => self.account(&next, sent),
+            }
         }
+        for _ in 0..step.map_or(0, |step| step.first) {
+            match self.unsent.pop_front() {
+                Some(next) => self.postpone(next, Blocked::Unspecified),
+                None => self.complain("more copies were postponed than there were".into()),
+            }
+        }
+        self.apply_pressure(true);
     }
 
     /// What was given up together is forwarded in an order of its own, behind what waits.
@@ -148,42 +190,54 @@ impl Naive {
         self.unsent.extend(given_up);
     }
 
-    fn send(&mut self, one: Unsent) {
-        if let Some(to) = &one.dead_letter {
-            let problem = self.dead_letter(&one, to);
-            return self.account(&one, format!("exchange {:?}", to.exchange), problem);
-        }
-        let (now_ms, to) = (self.now_ms, parts(&one.to).1.to_owned());
-        let may = |any_of, queue| self.may(one.owner.0, parts(&one.to).0, any_of, (Resource::Queue, queue));
-        let is_permitted = may(&[Permission::Publish][..], &to)
-            && may(&[Permission::Peek, Permission::Consume], &one.owner.1);
-        let problem = match (self.queues.get_mut(&one.to), one.copy.clone()) {
-            _ if !is_permitted => Some("the rule's owner lacks permission"),
-            (None, _) => Some("there is no such queue"),
-            (_, None) => Some("it came from there"),
-            (Some(queue), Some(mut copy)) => {
-                if !queue.settings.priorities {
-                    copy.priority = 0;
-                }
-                let bytes = [Bytes::from(copy.encode_to_vec())];
-                match queue.check_messages(&bytes, 0) {
-                    Err(_) => Some("it does not take such messages"),
-                    Ok(()) => {
-                        let taken = queue.take_in(&bytes, now_ms, &mut self.told, &mut self.effects);
-                        if let (Ok(_), Some(copy)) = (&taken, queue.messages.last_mut()) {
-                            copy.was_forwarded = !self.is_first_version;
-                        }
-                        taken.is_err().then_some("it has no room")
-                    }
-                }
-            }
+    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
+        let sent = match &one.dead_letter {
+            Some(to) => self.dead_letter(one, to, owners),
+            None => self.send_by_rule(one, owners),
         };
-        self.account(&one, to, problem);
+        if sent != Sent::HandedOn {
+            self.forwarded.push((one.from.2, sent.problem()));
+        }
+        self.queues.values_mut().for_each(Queue::tidy);
+        self.note_given_up();
+        self.line_up();
+        sent
     }
 
-    fn account(&mut self, one: &Unsent, to: String, problem: Option<&'static str>) {
-        let (queue, sub, on) = one.from;
-        self.forwarded.push((on, problem));
+    fn send_by_rule(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
+        let (now_ms, (namespace, to)) = (self.now_ms, parts(&one.to));
+        if !owners.iter().any(|owner| self.may_pass(*owner, namespace, &one.source, to)) {
+            return Sent::Blocked(Blocked::NotPermitted);
+        }
+        let Some(queue) = self.queues.get_mut(&one.to).filter(|queue| queue.namespace == one.namespace)
+        else {
+            return Sent::Blocked(Blocked::NoQueue);
+        };
+        let Some(mut copy) = one.copy.clone() else { return Sent::Dropped("it came from there") };
+        if !queue.settings.priorities {
+            copy.priority = 0;
+        }
+        let bytes = [Bytes::from(copy.encode_to_vec())];
+        if queue.check_messages(&bytes, 0).is_err() {
+            return Sent::Blocked(Blocked::Unsuitable);
+        }
+        if queue.take_in(&bytes, now_ms, &mut self.told, &mut self.effects).is_err() {
+            return Sent::Blocked(Blocked::Full);
+        }
+        queue.messages.last_mut().expect("the copy").was_forwarded = !self.is_first_version;
+        Sent::Stored
+    }
+
+    /// Records a final result.
+    pub(crate) fn account(&mut self, one: &Unsent, sent: Sent) {
+        if sent == Sent::HandedOn {
+            return;
+        }
+        let ((queue, sub, _), problem) = (one.from, sent.problem());
+        let to = one
+            .dead_letter
+            .as_ref()
+            .map_or_else(|| parts(&one.to).1.to_owned(), |to| format!("exchange {:?}", to.exchange));
         let mut subs = self.queues.values_mut().flat_map(|queue| queue.subs.values_mut());
         let Some(sub) = subs.find(|row| (row.queue, row.id) == (queue, sub)) else { return };
         let (kind, reason) = match problem {

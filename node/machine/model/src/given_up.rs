@@ -20,8 +20,20 @@ pub struct Unsent {
     pub(crate) position: u64,
     /// Name of the queue that gets it, with its namespace.
     pub(crate) to: String,
-    /// The owner of the rule, and the name of the queue that it forwards from.
-    pub(crate) owner: (u64, String),
+    /// Id of that namespace.
+    pub(crate) namespace: u32,
+    /// The owners of the rule.
+    pub(crate) owners: Vec<u64>,
+    /// Name of the queue that it comes from.
+    pub(crate) source: String,
+    /// Name of the subscription whose rule it is; empty for a dead-letter exchange.
+    pub(crate) subscription: String,
+    /// Size of the original.
+    pub(crate) bytes: u64,
+    /// The only queue of the exchange that still lacks it.
+    pub(crate) only: Option<String>,
+    /// Its source was purged while it was pending.
+    pub(crate) is_purged: bool,
     /// What it gets, unless the message came from there.
     pub(crate) copy: Option<message::Message>,
     /// It goes to this exchange instead, and `copy` is the message with its history.

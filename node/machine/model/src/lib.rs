@@ -8,7 +8,7 @@
 //!
 //! Limits that only bound the machine's work are not modelled: deadlines and rows per tick; the number of
 //! queues, producers and consumers; bytes per namespace; messages scanned and batches removed per entry;
-//! pending forwards; and the conversion of a large or rate-limited unpark into a job.
+//! dropped forwards before version 6; and the conversion of a large or rate-limited unpark into a job.
 
 mod access;
 mod acts;
@@ -27,6 +27,7 @@ pub mod naive;
 pub mod namespaces;
 mod ops;
 mod order;
+pub mod outbox;
 pub mod parked;
 mod producer;
 mod publish;

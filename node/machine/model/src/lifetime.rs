@@ -11,8 +11,8 @@ use crate::namespaces::parts;
 pub struct Declared {
     /// Its options.
     pub options: QueueOptions,
-    /// The user who declared it.
-    pub owner: u64,
+    /// The users who declared it, the latest first.
+    pub owners: Vec<u64>,
     /// When it expires, unless it is used before.
     pub expires_at_ms: Option<u64>,
 }
@@ -21,10 +21,16 @@ impl Naive {
     pub(crate) fn declare_queue(&mut self, DeclareQueue { create, options }: &DeclareQueue) -> Outcome {
         if self.queue(&create.namespace, &create.name).is_err() {
             self.create(create)?;
-            let declared = Declared { options: options.clone(), owner: self.owner, expires_at_ms: None };
+            let declared =
+                Declared { options: options.clone(), owners: vec![self.owner], expires_at_ms: None };
             let queue = self.queue(&create.namespace, &create.name)?;
             queue.declared = declared;
             queue.sub("")?.dead_letters = options.dead_letter.is_some();
+        }
+        let declared = self.queue(&create.namespace, &create.name)?.declared.clone();
+        let is_same = options.dead_letter.is_some() && options.dead_letter == declared.options.dead_letter;
+        if self.has_outboxes && is_same && self.owner != 0 && declared.owners != [0] {
+            self.queue(&create.namespace, &create.name)?.declared.owners = self.with_owners(&declared.owners);
         }
         self.renew(&create.namespace, &create.name)
     }

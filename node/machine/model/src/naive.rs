@@ -212,6 +212,8 @@ pub struct Queue {
     pub is_trace_cut: bool,
     /// Its options.
     pub declared: crate::lifetime::Declared,
+    /// Why it refuses publishes, if it has too many pending copies.
+    pub pressure: Option<Refusal>,
 }
 
 /// A consumer session.
@@ -289,6 +291,8 @@ pub struct Naive {
     pub is_first_version: bool,
     /// Whether the current entry is older than version 5.
     pub is_before_exchanges: bool,
+    /// Whether the current entry has version 6 or later.
+    pub has_outboxes: bool,
     /// Id of the user who owns what the command under way sets up; 0: none.
     pub(crate) owner: u64,
     /// By name.
@@ -328,7 +332,12 @@ pub struct Naive {
     pub given_up: Vec<Unsent>,
     /// What waits to be forwarded.
     pub unsent: VecDeque<Unsent>,
-    /// What the last entry forwarded, and why it could not.
+    /// By id.
+    pub outboxes: BTreeMap<u64, crate::outbox::Outbox>,
+    /// Those that a tick of the current entry found due.
+    pub(crate) due_outboxes: Vec<u64>,
+    pub(crate) last_outbox: u64,
+    /// The attempts of the last entry to forward, and why they failed.
     pub forwarded: Vec<(ForwardOn, Option<&'static str>)>,
     /// Of the entry under way.
     pub effects: Vec<Effect>,

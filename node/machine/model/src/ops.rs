@@ -24,6 +24,7 @@ impl Naive {
         self.now_ms = self.now_ms.max(time_ms);
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
+        self.has_outboxes = version >= 6;
     }
 
     /// Ends an entry, after its last command.

@@ -189,6 +189,7 @@ impl Queue {
         if fresh.is_empty() {
             return Ok(());
         }
+        self.pressure.clone().map_or(Ok(()), Err)?;
         let sizes = || self.subs.values().map(|sub| Self::size(&self.messages, sub));
         let longest = sizes().map(|(length, _)| length).max().unwrap_or(0);
         let biggest = sizes().map(|(_, bytes)| bytes).max().unwrap_or(0);

@@ -45,6 +45,7 @@ impl Naive {
         self.last_queue += 1;
         let begin = self.former.remove(&path).map_or(space.floor, |(_, ends)| ends);
         let mut row = Queue {
+            pressure: None,
             namespace: space.id,
             id: self.last_queue,
             settings: queue,
@@ -191,6 +192,7 @@ impl Naive {
             sub.parked_keys.clear();
         }
         queue.is_unswept = true;
+        self.purge_pending(id);
         for (name, before) in subs {
             // Who holds something goes along with it, and the others follow.
             let consumers = self.consumers_of(id, before);

@@ -82,6 +82,10 @@ impl Naive {
                 first: *id,
             });
         }
+        for (id, outbox) in self.outboxes.iter().filter(|(id, _)| !self.due_outboxes.contains(id)) {
+            let (time_ms, kind) = (outbox.due_ms, Kind::Outbox);
+            due.push(Due { time_ms, kind, namespace: 0, queue: 0, sub: 0, first: *id });
+        }
         for (number, kept) in (0..).zip(self.kv.values()) {
             let at = |time_ms| Due { time_ms, kind: Kind::Kv, namespace: 0, queue: 0, sub: 0, first: number };
             due.extend(kept.expires_ms.map(at));
@@ -102,7 +106,7 @@ impl Naive {
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let (mut rest, mut steps) = (&due[..], 0);
         while let Some(step) =
-            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Unused).contains(&step.kind))
+            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Outbox).contains(&step.kind))
         {
             let given = Due {
                 time_ms: step.time_ms,
@@ -209,7 +213,7 @@ impl Naive {
         match due.kind {
             Kind::Producer => self.producers.get(&due.first).is_some_and(|row| row.look_at_ms == due.time_ms),
             Kind::Unused => queue.is_some(),
-            Kind::Kv => true, // nothing else takes keys away in a tick
+            Kind::Kv | Kind::Outbox => true, // nothing else removes them in a tick
             Kind::Job => self.jobs.get(&due.first).is_some_and(|job| job.due_ms == due.time_ms),
             Kind::Expiry => queue.is_some_and(|queue| {
                 let is_left = |sub: &Sub| !matches!(sub.row(due.first).at, At::Done | At::Unseen);
@@ -239,6 +243,7 @@ impl Naive {
                 self.producers.retain(|id, row| *id != due.first || row.look_at_ms > now_ms);
             }
             Kind::Unused => self.delete_by_id(due.queue),
+            Kind::Outbox => self.due_outboxes.push(due.first),
             Kind::Kv => self.expire_key(due.time_ms),
             _ => {}
         }

@@ -132,6 +132,7 @@ pub fn stat(queue: &Queue, sub: &Sub, naive: &Naive) -> Stat {
         consumers: naive.consumers.values().filter(|row| (row.queue, row.sub) == (queue.id, sub.id)).count()
             as u32,
         counts: sub.counts,
+        pending_copies: naive.pending(queue.id).0,
         unseen: sub.open().filter(|row| row.at == At::Unseen).count() as u64,
     }
 }
@@ -202,6 +203,7 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
     let of_unused = naive.queues.values().filter_map(|queue| queue.declared.expires_at_ms);
     of_rows
         .chain(of_unused)
+        .chain(naive.outboxes.values().map(|outbox| outbox.due_ms))
         .chain(of_expiries)
         .chain(of_producers)
         .chain(of_jobs)

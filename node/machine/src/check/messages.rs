@@ -47,7 +47,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // Deleted chunks leave theirs to messages that are still to be forwarded.
-    let left = scan(store, &key::garbage_bodies(id))?.len();
+    let left = scan(store, &key::garbage_bodies(id))?.len() + super::outbox::orphans(store, id)?;
     ensure(bodies == rows.len() + left, || {
         format!(
             "{id:?} has {} message blocks and {left} bodies of deleted message blocks, but {bodies} bodies",

@@ -5,6 +5,7 @@ mod kv;
 mod lanes;
 mod messages;
 mod namespaces;
+mod outbox;
 mod producers;
 mod retain;
 mod routes;
@@ -41,6 +42,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     }
     routes::check(store, &view)?;
     topology::check(store, &mut view)?;
+    outbox::check(store, &mut view)?;
     tombstone::check(store, &view)?;
     sessions::check(store, &view)?;
     producers::check(store, &mut view)?;
@@ -87,7 +89,7 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
     }
     if table == Table::Deadline {
         match key::deadline(key).map_err(failed)?.1 {
-            Some(Due::IdleProducer | Due::Job | Due::Retain | Due::Unused) => return Ok(false),
+            Some(Due::IdleProducer | Due::Job | Due::Retain | Due::Unused | Due::Outbox) => return Ok(false),
             // Those to come are expected; one of the past waits for the tick.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;

@@ -17,6 +17,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::row::{self, OwnedBinding};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 
 /// Queues in the order of their names.
 pub(crate) type Targets = Rc<[(String, QueueId)]>;
@@ -26,6 +27,7 @@ pub(crate) struct Walk<'m> {
     namespace: u32,
     until: u64,
     owners: Owners,
+    ignores_owners: bool,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
     /// Results that did not depend on headers, by exchange and routing keys.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
@@ -38,12 +40,18 @@ impl<'m> Walk<'m> {
             namespace,
             until,
             owners: Owners::default(),
+            ignores_owners: false,
             bindings: BTreeMap::new(),
             known: BTreeMap::new(),
         }
     }
 
-    /// `is_dead_letter` permits an internal exchange.
+    /// Also follows bindings that are stopped because their owners lack permission.
+    pub(crate) fn ignoring_owners(self) -> Self {
+        Self { ignores_owners: true, ..self }
+    }
+
+    /// `is_dead_letter` permits an internal exchange, and more queues, because outboxes spread the work.
     pub(crate) fn targets<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
@@ -67,7 +75,7 @@ impl<'m> Walk<'m> {
         } else {
             self.follow(tx, exchange, keys, message)?
         };
-        if names.len() as u64 > TRANSACTION_REACH_MAX {
+        if names.len() as u64 > TRANSACTION_REACH_MAX && !(is_dead_letter && tx.version >= OUTBOXES) {
             return Err(Refusal::LimitReached {
                 what: "queues for one message",
                 limit: TRANSACTION_REACH_MAX,
@@ -119,9 +127,10 @@ impl<'m> Walk<'m> {
                 }
             }
             let alternate = row.exchange.alternate;
+            let owner = row.owner.as_ref().filter(|_| !self.ignores_owners);
             if !is_routed
                 && !alternate.is_empty()
-                && self.owners.may_forward(&tx.rows, row.owner.as_ref(), (&name, &alternate))?
+                && self.owners.may_forward(&tx.rows, owner, (&name, &alternate))?
             {
                 next.insert(alternate);
             }
@@ -147,7 +156,7 @@ impl<'m> Walk<'m> {
             if row.binding.source == source
                 && self.owners.may(
                     &tx.rows,
-                    row.owner.as_ref(),
+                    row.owner.as_ref().filter(|_| !self.ignores_owners),
                     Permission::Consume,
                     Subject::Queue(source),
                 )?

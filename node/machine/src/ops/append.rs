@@ -125,9 +125,9 @@ pub(super) fn plan<'a, S: Store>(
     if known.iter().any(Option::is_some) {
         let fresh = messages.lengths.iter().zip(&known).filter(|(_, known)| known.is_none());
         let fresh: Vec<u32> = fresh.map(|(length, _)| *length).collect();
-        check_room(tx, queue, &fresh)?;
+        check_room(tx, queue, &fresh, messages.forwarded)?;
     } else {
-        check_room(tx, queue, messages.lengths)?;
+        check_room(tx, queue, messages.lengths, messages.forwarded)?;
     }
     Ok(Plan { queue, messages, known, is_deferred: false })
 }

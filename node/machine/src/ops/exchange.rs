@@ -9,9 +9,10 @@ use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store};
-use crate::tables::row::{OwnedBinding, OwnedExchange};
+use crate::tables::row::{self, OwnedBinding, OwnedExchange};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 use crate::{lookup, owner};
 
 pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareExchange) -> Done {
@@ -81,8 +82,9 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
         }
         tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
     }
-    // Binding again takes the binding over, so that an application can change its user.
-    let owner = owner::current(tx, &command.namespace);
+    // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
+    let before: Option<OwnedBinding> = if tx.version >= OUTBOXES { row::get(&tx.rows, &row)? } else { None };
+    let owner = owner::joined(tx, &command.namespace, before.and_then(|before| before.owner).as_ref())?;
     tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades })?;
     Ok(Reply::Done)
 }

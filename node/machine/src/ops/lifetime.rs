@@ -13,6 +13,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::row::Options;
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
 use crate::{lookup, owner};
 
@@ -34,10 +35,24 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             }
             id
         }
+        Ok(id) if tx.version >= OUTBOXES => add_owner(tx, id, command).map(|()| id)?,
         found => found?,
     };
     used(tx, id, false)?;
     Ok(Reply::Done)
+}
+
+/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners.
+fn add_owner<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), StoreError> {
+    let Some(row) = options::of(tx, id)? else { return Ok(()) };
+    let is_same = row.options.dead_letter.is_some() && row.options.dead_letter == command.options.dead_letter;
+    if !is_same || row.owner.is_none() {
+        return Ok(());
+    }
+    match owner::joined(tx, &command.create.namespace, row.owner.as_ref())? {
+        None => Ok(()),
+        owner => tx.put_message(&key::options(id), &Options { owner, ..row }),
+    }
 }
 
 pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {

@@ -94,8 +94,8 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
     // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.
-    let Namespace { producers, consumers, bytes, .. } = row;
-    *tx.namespace(id)? = Namespace { producers, consumers, bytes, ..Namespace::default() };
+    let Namespace { producers, consumers, bytes, pinned_bytes, .. } = row;
+    *tx.namespace(id)? = Namespace { producers, consumers, bytes, pinned_bytes, ..Namespace::default() };
     Ok(())
 }
 

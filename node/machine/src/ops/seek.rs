@@ -41,7 +41,9 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     for (name, sub) in lookup::subs(&tx.rows, queue)? {
         subs.push((name, sub, held_in(tx, sub, &mut left)?));
     }
-    let next = tx.queue(queue)?.next_position;
+    let row = tx.queue(queue)?;
+    row.purges += u64::from(row.pending > 0);
+    let next = row.next_position;
     trace::note_all(tx, queue, (1, next.saturating_sub(1)), EventKind::Purged, 0)?;
     for (name, sub, held) in subs {
         purge_sub(tx, sub, Name::of("name", &name).map_err(|e| StoreError(e.to_string()))?, held)?;

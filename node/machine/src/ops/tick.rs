@@ -100,6 +100,12 @@ fn carry_out<S: Store>(
             unpark::carry_on(tx, row).map(|()| Some(Part { queue: 0, sub: 0, first: 0, end: 0 }))
         }
         Some(Due::Unused) => super::lifetime::expire(tx, row).map(|()| None),
+        Some(Due::Outbox) => {
+            let (id, outbox) = key::of_deadline_outbox(row)?;
+            tx.rows.remove(&Key::read(row)?, value)?;
+            tx.due_outboxes.push(outbox);
+            Ok(Some(Part::single(id)))
+        }
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;

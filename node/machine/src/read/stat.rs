@@ -42,6 +42,8 @@ pub struct Stat {
     pub counts: Counts,
     /// Positions that a new or moved subscription has not looked at yet: not in the figures above.
     pub unseen: u64,
+    /// Copies that wait for their targets, of all subscriptions of the queue: not in the figures above.
+    pub pending_copies: u64,
 }
 
 impl Stat {
@@ -95,5 +97,6 @@ pub(super) fn count(store: &impl Read, id: SubId, queue: &Queue, sub: &Sub) -> R
         consumers: sub.consumers,
         counts: sub.counts,
         unseen: queue.published_from(seen_end),
+        pending_copies: queue.pending,
     })
 }

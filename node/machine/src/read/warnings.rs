@@ -1,4 +1,4 @@
-//! Finds a queue's forward rules and routes that do not work as they are set.
+//! Finds a queue's forward rules and routes that do not work as they are set, and its blocked copies.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,12 @@ use crate::limits::PEEK_ROWS_MAX;
 use crate::names::Name;
 use crate::owner::Owners;
 use crate::store::{Read, StoreError};
-use crate::tables::row::{self, Forwarding};
-use crate::tables::{Key, QueueId, Table, key};
+use crate::tables::row::{self, Forwarding, Outbox};
+use crate::tables::{Blocked, Key, QueueId, Table, key};
 use crate::{lookup, routes};
+
+/// Outboxes that the warnings of one queue cover.
+const OUTBOXES_MAX: usize = 100;
 
 /// A forward rule, by its subscription and target queue, or a route, and what is wrong with it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +26,10 @@ pub enum Warning {
     Cycle(String, String),
     /// The route's owner was deleted, or may not consume all its subjects.
     RouteStopped(String),
+    /// This many copies wait for a target.
+    CopiesBlocked(String, u64, Blocked),
+    /// A queue with a dead-letter exchange has dropped this many copies.
+    CopiesDropped(u64),
 }
 
 /// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
@@ -46,6 +53,20 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
         if !owners.may(store, owner.as_ref(), Permission::Consume, Subject::Subjects(&route))? {
             found.insert(Warning::RouteStopped(route));
         }
+    }
+    let (all, mut from) = (key::of_queue(Table::Outbox, id), key::of_queue(Table::Outbox, id));
+    for _ in 0..OUTBOXES_MAX {
+        let Some((key, value)) = store.first(&from, &all.end())? else { break };
+        let outbox: Outbox = row::decode(&key, value)?;
+        let blocked = Some(outbox.blocked()).filter(|why| *why != Blocked::Unspecified);
+        found.extend(blocked.map(|why| Warning::CopiesBlocked(outbox.to, outbox.messages, why)));
+        from = Key::read(&key)?.next();
+    }
+    if let Ok((_, _, sub)) = super::rows::find(store, namespace, queue, "")
+        && sub.dead_letters
+        && sub.counts.not_forwarded > 0
+    {
+        found.insert(Warning::CopiesDropped(sub.counts.not_forwarded));
     }
     Ok(found.into_iter().collect())
 }

@@ -8,17 +8,27 @@ use crate::command::{OnFull, QueueSettings};
 use crate::error::Stop;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
-use crate::tables::row::{Queue, Sub};
+use crate::tables::row::{Namespace, Queue, Sub};
 use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 use crate::work::Kind;
-use crate::{lookup, quotas};
+use crate::{lookup, outbox, quotas};
 
 /// Refuses messages of these lengths that do not fit into a namespace, a queue or a subscription, or could
 /// not stay whatever is dropped for them.
-pub(crate) fn check_room<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, lengths: &[u32]) -> Result<(), Stop> {
+pub(crate) fn check_room<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    lengths: &[u32],
+    is_copy: bool,
+) -> Result<(), Stop> {
     let more = lengths.iter().copied().map(u64::from).sum();
-    quotas::check_bytes(tx.namespace(queue.namespace)?, more)?;
+    // Pending copies never keep a copy out: they could block each other forever.
+    if !is_copy && !lengths.is_empty() {
+        outbox::check_pressure(tx.queue(queue)?)?;
+    }
+    let counts = tx.namespace(queue.namespace)?;
+    quotas::check_bytes(&if is_copy { Namespace { pinned_bytes: 0, ..*counts } } else { *counts }, more)?;
     if lengths.is_empty() || !is_limited(tx, queue)? {
         return Ok(());
     }

@@ -142,7 +142,7 @@ pub(crate) fn forget_body<S: Store>(
     first_position: u64,
 ) -> Result<(), StoreError> {
     if tx.unsent.is_empty() && !tx.has_unsent()? {
-        return tx.rows.forget_body(&key::body(queue, first_position));
+        return crate::outbox::release_body(tx, queue, first_position);
     }
     tx.rows.insert(&key::garbage_body(queue, first_position), bytes::Bytes::new())
 }

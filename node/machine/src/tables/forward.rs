@@ -1,5 +1,6 @@
 //! Row types for forward rules and pending forwards.
 
+use super::QueueId;
 use super::user::Owner;
 use crate::command::{Forward, ForwardOn};
 
@@ -18,7 +19,7 @@ pub(crate) struct Forwarding {
 }
 
 /// Messages at consecutive positions of one chunk, of which copies are to be published. See
-/// [`super::Table::Garbage`].
+/// [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -63,9 +64,40 @@ pub(crate) struct Unsent {
     /// They go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
+    /// The exchange has routed them already, and only this queue lacks its copies.
+    #[prost(string, tag = "18")]
+    pub only: String,
+    /// The source's number of purges when they entered their outbox.
+    #[prost(uint64, tag = "19")]
+    pub purges: u64,
 }
 
 impl Unsent {
+    pub(crate) fn source(&self) -> QueueId {
+        QueueId { namespace: self.namespace, queue: self.queue }
+    }
+
+    /// The target as people read it.
+    pub(crate) fn target(&self) -> String {
+        match (&self.dead_letter, self.only.as_str()) {
+            (Some(_), "") => self.to.clone(),
+            (Some(_), queue) => format!("queue {queue}"),
+            (None, _) => format!("queue {}", self.to),
+        }
+    }
+
+    /// Size of the first `count`.
+    pub(crate) fn bytes(&self, count: usize) -> u64 {
+        self.lengths.iter().take(count).copied().map(u64::from).sum()
+    }
+
+    /// One of them, for one of the queues that the exchange routes it to.
+    pub(crate) fn only_for(&self, number: usize, queue: &str) -> Self {
+        let mut one = Self { only: queue.into(), ..self.clone() }.behind(number);
+        one.lengths = one.lengths[..1].to_vec();
+        one
+    }
+
     /// Those behind the first `sent`.
     pub(crate) fn behind(mut self, sent: usize) -> Self {
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));

@@ -2,6 +2,7 @@
 
 mod catalogue;
 mod deadline;
+mod outbox;
 mod receipt;
 mod topology;
 
@@ -14,6 +15,7 @@ use crate::store::StoreError;
 
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
+pub(crate) use outbox::*;
 pub(crate) use receipt::*;
 pub(crate) use topology::*;
 

@@ -13,6 +13,7 @@ pub(crate) mod hash;
 pub mod key;
 pub(crate) mod lane_page;
 mod namespace;
+mod outbox;
 mod receipt;
 pub(crate) mod row;
 mod sub;
@@ -24,6 +25,7 @@ mod user;
 pub use failures::Failure;
 pub(crate) use failures::Failures;
 pub(crate) use key::{Key, LaneId, QueueId, SubId};
+pub use outbox::Blocked;
 pub use trace::EventKind;
 
 /// The tables. The number is the first byte of the key.
@@ -63,7 +65,8 @@ pub enum Table {
     /// What falls due. Key: time (ms), kind (1 byte), then for a lease (1), a retry (2) or a delay (4) the
     /// key of the run, for an idle producer (3) or a job (6) its id, for an expiry (5) namespace, queue and
     /// first position, for the oldest batch that is retained for a time (7) namespace and queue, for a key of
-    /// the KV (8) namespace and key, for an unused queue (9) namespace and queue.
+    /// the KV (8) namespace and key, for an unused queue (9) namespace and queue, for an outbox (10) its id
+    /// and key.
     /// No value, but for an expiry: how many messages (u32), and of how many
     /// that was carried out already, if of some (u32).
     Deadline = 12,
@@ -172,4 +175,11 @@ pub enum Table {
     /// Bindings by target. Key: namespace, 1 for an exchange or 0 for a queue (1 byte), hash of the target
     /// (u128), hash of the binding (u128). Value: its key in [`Table::Binding`].
     Bound = 48,
+    /// Key: namespace, source queue, hash of the target (u128). Value: `row::Outbox`. Absent while empty. It
+    /// outlives a deleted queue until each copy was tried once more.
+    Outbox = 49,
+    /// The copies in an outbox, in order. Key: outbox (u64), number (u64). Value: `row::Unsent`.
+    Pending = 50,
+    /// The bodies that pending copies refer to. Key: as in [`Table::Body`]. Value: `row::Pin`.
+    Pin = 51,
 }

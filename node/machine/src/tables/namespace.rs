@@ -58,6 +58,9 @@ pub(crate) struct Namespace {
     /// Bindings to auto-delete exchanges. Their limit bounds the work of a chain of deletions.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
+    /// Size of the bodies that are stored only for pending copies.
+    #[prost(uint64, tag = "19")]
+    pub pinned_bytes: u64,
 }
 
 impl Namespace {

@@ -11,6 +11,7 @@ use crate::tables::Key;
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Forwarding, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
+pub(crate) use super::outbox::{Outbox, Pin};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
 pub use super::sub::Counts;
 pub(crate) use super::sub::Sub;
@@ -43,6 +44,8 @@ pub(crate) struct Ids {
     /// No number is given out below this: see [`crate::command::BeginEpoch`].
     #[prost(uint64, tag = "10")]
     pub numbers_from: u64,
+    #[prost(uint64, tag = "11")]
+    pub last_outbox: u64,
 }
 
 /// See [`super::Table::Tombstone`].
@@ -126,6 +129,15 @@ pub(crate) struct Queue {
     /// It has a row in [`super::Table::Options`].
     #[prost(bool, tag = "17")]
     pub has_options: bool,
+    /// Copies in its outboxes.
+    #[prost(uint64, tag = "18")]
+    pub pending: u64,
+    /// Encoded size of their originals.
+    #[prost(uint64, tag = "19")]
+    pub pending_bytes: u64,
+    /// How often it was purged while copies were pending.
+    #[prost(uint64, tag = "20")]
+    pub purges: u64,
 }
 
 /// Positions that were left out.

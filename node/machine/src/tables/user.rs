@@ -44,4 +44,8 @@ pub(crate) struct Owner {
     /// Name of the namespace, as grants have it.
     #[prost(string, tag = "2")]
     pub namespace: String,
+    /// Users who declared the same binding or dead-letter exchange before, the latest first. The permissions
+    /// of any one owner are enough.
+    #[prost(uint64, repeated, tag = "3")]
+    pub others: Vec<u64>,
 }

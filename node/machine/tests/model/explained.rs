@@ -52,7 +52,7 @@ pub fn after(entries: &[Entry]) -> Result<MemoryStore, String> {
     let (mut naive, mut store, mut clock_ms) = (Naive::default(), MemoryStore::new(), 1_000_000u64);
     for entry in entries {
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
-        naive.now_ms = naive.now_ms.max(clock_ms);
+        naive.begin(quorate_machine::FORMAT_VERSION, clock_ms);
         let mut verbs = Vec::new();
         for op in &entry.ops {
             let op = op.resolve(&naive);

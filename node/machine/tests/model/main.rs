@@ -130,7 +130,7 @@ fn encoded(version: u32, clock_ms: u64, verbs: &[Op]) -> Bytes {
 
 /// Whether a step is of what comes after the commands of an entry, or the first of that.
 fn is_of_end(step: &Step) -> bool {
-    matches!(step.kind, Kind::Forwarded | Kind::Assigned)
+    matches!(step.kind, Kind::Retried | Kind::Forwarded | Kind::Assigned)
 }
 
 /// How often something happened.

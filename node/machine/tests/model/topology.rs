@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message as _;
 use quorate_machine::command::{
-    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, HeaderRule, Op, Publish, PublishTo,
-    QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Transact,
+    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, HeaderRule, Label, Op, Publish,
+    PublishTo, QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Transact,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
@@ -60,7 +60,9 @@ pub fn options() -> impl Strategy<Value = Twist> {
         .prop_map(|(exchange, routing_key)| DeadLetter { exchange, routing_key });
     (rarely(), select(&[0, 0, 100, 2000][..]), 0..3u32, header(), header(), prop::option::weighted(0.8, to))
         .prop_map(|(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter)| {
-            let labels = Vec::new();
+            // Queues with priorities drop unroutable dead letters, as AMQP queues do by default.
+            let amqp = Label { name: "amqp.durable".into(), value: "true".into() };
+            let labels = Vec::from_iter((max_priority > 0).then_some(amqp));
             Twist::Options(QueueOptions {
                 labels,
                 auto_delete,

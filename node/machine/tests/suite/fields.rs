@@ -78,6 +78,7 @@ fn fields_of_each_format_version_match_the_recorded_list() {
             "src/tables/namespace.rs",
             "src/tables/failures.rs",
             "src/tables/forward.rs",
+            "src/tables/outbox.rs",
             "src/tables/receipt.rs",
             "src/tables/sub.rs",
             "src/tables/topology.rs",

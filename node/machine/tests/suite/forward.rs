@@ -141,10 +141,10 @@ fn forwarded_copy_is_due_immediately_and_keeps_its_metadata() {
 }
 
 #[test]
-fn unforwardable_message_is_counted_and_still_given_up() {
+fn version_5_drops_and_counts_a_copy_that_its_target_rejects() {
     let full = QueueSettings { max_length: 1, ..QueueSettings::default() };
     let traced = QueueSettings { trace_bytes: 1 << 16, ttl_ms: 50, ..QueueSettings::default() };
-    let mut world = world(traced, full);
+    let mut world = World { version: Some(5), ..world(traced, full) };
     world.publish(&["a", "b"]);
     world.after(60).tick();
     assert_eq!((counts(&world, "jobs"), stat(&world, "jobs").counts.expired), ((1, 1), 2));
@@ -233,11 +233,11 @@ fn forwarding_over_the_work_budget_continues_in_order_in_later_entries() {
 }
 
 #[test]
-fn forwarding_backlog_is_bounded_and_overflow_is_counted() {
+fn version_5_drops_and_counts_the_copies_beyond_its_backlog_limit() {
     let queue = QueueSettings { max_length: 4000, on_full: OnFull::DropOldest.into(), ..Default::default() };
     let mut world = world(queue, QueueSettings::default());
     // An entry has hardly any room for copies, and drops as much as it publishes all the same.
-    (world.unchecked, world.rows_max) = (true, Some(300));
+    (world.unchecked, world.rows_max, world.version) = (true, Some(300), Some(5));
     for _ in 0..28 {
         world.publish(&["x"; 4000]);
     }

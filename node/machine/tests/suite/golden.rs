@@ -122,6 +122,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
+    entries.extend((version >= 6).then(|| encode((1_021, crate::outbox::everything_new()))));
     entries
 }
 
@@ -423,7 +424,8 @@ fn entries_and_resulting_rows_match_the_golden_files() {
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
         assert_eq!(
             tables,
-            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5)).collect(),
+            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 3 * u8::from(version >= 6))
+                .collect(),
             "a row in every table"
         );
         assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);

@@ -21,6 +21,8 @@ mod hostile;
 mod keyed_order;
 mod lockstep;
 mod namespaces;
+mod outbox;
+mod outbox_load;
 mod owners;
 mod parked;
 mod poison_messages;

@@ -115,8 +115,9 @@ impl Service {
 
 impl Found {
     fn keep_longest(&mut self, most: usize) {
+        let backlog = |of: &Standing| of.stat.length + of.stat.pending_copies;
         self.longest.sort_by(|one, other| {
-            other.stat.length.cmp(&one.stat.length).then_with(|| one.labels.cmp(&other.labels))
+            backlog(other).cmp(&backlog(one)).then_with(|| one.labels.cmp(&other.labels))
         });
         for Standing { stat, .. } in self.longest.drain(most.min(self.longest.len())..) {
             self.others.count += 1;
@@ -144,6 +145,7 @@ impl Found {
         });
         for (labels, Standing { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
             samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);
+            samples.add(&m::QUEUE_PENDING_COPIES, &labels, stat.pending_copies);
             let limits = [(&m::QUEUE_LENGTH_MAX, queue.max_length), (&m::QUEUE_MAX, queue.max_bytes)];
             for (metric, limit) in limits.into_iter().filter(|(_, limit)| *limit > 0) {
                 samples.add(metric, &labels, limit);

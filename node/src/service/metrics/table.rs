@@ -118,6 +118,7 @@ metrics! {
     OTHER_LENGTH = "other_length", Gauge, "", OF_SHARD, "Total backlog of the subscriptions that have no series of their own. Leader only";
     OTHER_PARKED = "other_parked", Gauge, "", OF_SHARD, "Total parked messages of the subscriptions that have no series of their own. Leader only";
     QUEUE_PUBLISHED = "queue_published", Counter, "", OF_QUEUE, "Messages ever published under this queue name";
+    QUEUE_PENDING_COPIES = "queue_pending_copies", Gauge, "", OF_QUEUE, "Dead letters and forwarded copies that wait for their targets";
     QUEUE_LENGTH_MAX = "queue_length_max", Gauge, "", OF_QUEUE, "The queue's limit on messages per subscription; absent if unlimited";
     QUEUE_MAX = "queue_max", Gauge, "bytes", OF_QUEUE, "The queue's limit on encoded bytes per subscription; absent if unlimited";
     LENGTH = "queue_length", Gauge, "", OF_SUBSCRIPTION, "Backlog: messages not yet acknowledged or otherwise completed";
@@ -135,7 +136,7 @@ metrics! {
     DISCARDED = "queue_discarded", Counter, "", OF_SUBSCRIPTION, "Discarded messages";
     DROPPED = "queue_dropped", Counter, "", OF_SUBSCRIPTION, "Messages dropped to stay within a queue or subscription limit";
     FORWARDED = "queue_forwarded", Counter, "", OF_SUBSCRIPTION, "Messages copied to other queues by forwarding rules";
-    NOT_FORWARDED = "queue_not_forwarded", Counter, "", OF_SUBSCRIPTION, "Messages that forwarding rules could not copy: the target queue was full or deleted, or the message came from it";
+    NOT_FORWARDED = "queue_not_forwarded", Counter, "", OF_SUBSCRIPTION, "Dead letters and forwarded copies that were dropped, for example to end a cycle";
 }
 
 #[cfg(test)]

@@ -133,7 +133,9 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
             not_forwarded: given.not_forwarded,
         },
         unseen: given.unseen,
-        published: expected.published, // only the metrics have it
+        // Only the metrics have these.
+        published: expected.published,
+        pending_copies: expected.pending_copies,
     };
     if given == *expected { Ok(()) } else { Err(format!("{given:?}, the model says {expected:?}")) }
 }

@@ -69,6 +69,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     prometheus.ends(JOB, &alert, ready(())).await;
 
     tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster), backups(prometheus, dir));
+    pending(prometheus, cluster).await;
     behind(prometheus, cluster).await;
 
     let begin_again = async {
@@ -116,6 +117,13 @@ async fn parked(prometheus: &Prometheus, cluster: &Cluster) {
     cluster.quorate("publish failing message").await;
     prometheus.fires(JOB, &alert, cluster.quorate("receive failing --count 1 --park")).await;
     prometheus.ends(JOB, &alert, cluster.quorate("parked discard failing")).await;
+}
+
+async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
+    let alert = ["QuorateCopiesPending"];
+    cluster.quorate("queue create brief --ttl 1ms --dead-letter-exchange missing").await;
+    prometheus.fires(JOB, &alert, cluster.quorate("publish brief message")).await;
+    prometheus.ends(JOB, &alert, cluster.quorate("queue purge brief")).await;
 }
 
 /// The node was down for two hours, and the only consumer does not get on with its first message.

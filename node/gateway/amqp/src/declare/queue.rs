@@ -16,8 +16,9 @@ use crate::limits::{CONSUMER_TIMEOUT, EXCLUSIVE_EXPIRY};
 
 /// Names the connection that has an exclusive queue.
 pub(crate) const OWNER_LABEL: &str = "amqp.exclusive";
+const STRATEGY: &str = "x-dead-letter-strategy";
 /// These choose among RabbitMQ's ways to store and replicate. Every queue is on the disks of all nodes.
-const STORAGE_HINTS: [&str; 12] = [
+const STORAGE_HINTS: [&str; 11] = [
     "x-queue-type",
     "x-queue-mode",
     "x-queue-version",
@@ -28,7 +29,6 @@ const STORAGE_HINTS: [&str; 12] = [
     "x-target-group-size",
     "x-max-in-memory-length",
     "x-max-in-memory-bytes",
-    "x-dead-letter-strategy",
     "x-ha-",
 ];
 
@@ -133,6 +133,8 @@ pub(super) fn settings<'a>(
             "x-max-priority" => options.max_priority = priority(one.number(0, u8::MAX)?),
             "x-dead-letter-exchange" => exchange = Some(one.value.to_owned()),
             "x-dead-letter-routing-key" => key = Some(one),
+            // The state machine reads it from the queue's labels.
+            STRATEGY => {}
             "x-delivery-limit" => {
                 sub.max_attempts = u32::try_from(one.number(-1, i32::MAX)?).ok().map(|limit| limit + 1)
             }
@@ -245,6 +247,11 @@ impl QueueSpec {
             current.iter().try_for_each(|queue| self.compare(vhost, &queue.options))?;
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;
             current = vhost.found(topology.queue(&self.name).await)?;
+        } else if let Some(queue) = current.as_ref().filter(|queue| queue.options.dead_letter.is_some()) {
+            self.compare(vhost, &queue.options)?;
+            // This makes the user an owner of the dead-letter exchange. A consumer that lacks the grants for
+            // that, or meets a full disk, must still be able to start.
+            drop(topology.declare_queue(&self.name, new, options).await);
         }
         current.iter().try_for_each(|queue| self.compare(vhost, &queue.options))?;
         Ok(current)
@@ -261,7 +268,7 @@ impl QueueSpec {
         let mut names = labels
             .keys()
             .chain(self.arguments.0.keys())
-            .filter(|name| name.starts_with("x-") && !is_storage_hint(name));
+            .filter(|name| name.starts_with("x-") && !is_storage_hint(name) && *name != STRATEGY);
         names.try_for_each(|name| {
             equivalent(of, name, self.arguments.get(name), labels.get(name).map(String::as_str))
         })

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use quorate_client::{Client, Error, Reason};
+use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_POLICY_PREFIX};
 
 use super::arguments::Arguments;
 use super::policy::{Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
 /// Records `durable`, which changes nothing else: everything is durable. Natively created objects lack it.
-pub(super) const DURABLE_LABEL: &str = "amqp.durable";
+pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 /// Precedes the names of arguments that came from a policy.
-pub(super) const POLICY_PREFIX: &str = "amqp.policy.";
+pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
 
 pub(crate) struct Vhost {
     pub(crate) name: String,

@@ -1,7 +1,7 @@
 //! Deferred publishes. Each gets its positions in its turn; those to one queue are written as one chunk.
 //!
 //! Only plain queues qualify, in which a publish has no effect but its own messages: they have no length
-//! limit, retention bound, filter or trace.
+//! limit, retention bound, filter, trace or pending copies.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,7 @@ fn look_at<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Option<Target
     let row = tx.queue(queue)?;
     let (settings, subs) = (row.settings, row.subs.len());
     let is_limited = settings.max_length != 0 || settings.max_bytes != 0 || settings.retain.has_bounds();
-    if is_limited || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs) {
+    if is_limited || row.pending > 0 || settings.trace_bytes > 0 || !(1..=SUBS_MAX).contains(&subs) {
         return Ok(None);
     }
     let mut keyed_subs = 0;

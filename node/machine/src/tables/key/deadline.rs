@@ -19,6 +19,7 @@ pub(crate) enum Due {
     Retain = 7,
     Kv = 8,
     Unused = 9,
+    Outbox = 10,
 }
 
 impl Due {
@@ -34,6 +35,7 @@ impl Due {
             Due::Retain => Kind::Retain,
             Due::Kv => Kind::Kv,
             Due::Unused => Kind::Unused,
+            Due::Outbox => Kind::Outbox,
         }
     }
 }
@@ -72,6 +74,7 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         7 => Some(Due::Retain),
         8 => Some(Due::Kv),
         9 => Some(Due::Unused),
+        10 => Some(Due::Outbox),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

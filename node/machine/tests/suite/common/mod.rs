@@ -42,6 +42,8 @@ pub struct World {
     pub unchecked: bool,
     /// What an entry may do before it leaves the rest, if not what it may in production.
     pub rows_max: Option<u64>,
+    /// The format version of its entries, if not the newest.
+    pub version: Option<u32>,
 }
 
 /// The text of a golden file. With `QUORATE_GOLDEN=write`, one that does not exist is written first.
@@ -119,7 +121,12 @@ impl World {
         let commands = verbs.into_iter().map(Command::from).collect();
         let applied = apply_within(
             &mut self.store,
-            &Batch::new(self.clock_ms, commands).encode(),
+            &Batch {
+                format_version: self.version.unwrap_or(quorate_machine::FORMAT_VERSION),
+                time_ms: self.clock_ms,
+                commands,
+            }
+            .encode(),
             self.rows_max.unwrap_or(ENTRY_ROWS),
         )
         .expect("memory works");

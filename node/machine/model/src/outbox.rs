@@ -1,0 +1,128 @@
+//! Outboxes in the reference model: copies that wait, in order, until their target accepts them.
+
+use std::collections::VecDeque;
+
+use quorate_machine::limits::{
+    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
+};
+use quorate_machine::reply::Refusal;
+use quorate_machine::tables::Blocked;
+use quorate_machine::work::Kind;
+
+use crate::forward::Sent;
+use crate::given_up::Unsent;
+use crate::naive::{Naive, take_first};
+use crate::namespaces::parts;
+
+/// The pending copies from one subscription to one target. Never empty.
+#[derive(Clone, Debug)]
+pub struct Outbox {
+    copies: VecDeque<Unsent>,
+    /// When it was created, or a copy last left it.
+    since_ms: u64,
+    pub(crate) due_ms: u64,
+}
+
+impl Outbox {
+    fn schedule(&mut self, now_ms: u64, is_blocked: bool) {
+        let wait_ms = (now_ms - self.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX);
+        self.due_ms = now_ms + if is_blocked { wait_ms } else { 0 };
+    }
+}
+
+impl Naive {
+    /// The number and size of a queue's pending copies.
+    pub fn pending(&self, queue: u64) -> (u64, u64) {
+        let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
+        all.filter(|one| one.from.0 == queue).fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
+    }
+
+    pub(crate) fn outbox_of(&self, new: &Unsent) -> Option<u64> {
+        let is_same = |one: &Unsent| {
+            (one.from.0, &one.subscription, &one.to, &one.only)
+                == (new.from.0, &new.subscription, &new.to, &new.only)
+        };
+        self.outboxes.iter().find(|(_, outbox)| outbox.copies.front().is_some_and(is_same)).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn postpone(&mut self, one: Unsent, why: Blocked) {
+        let (now_ms, known) = (self.now_ms, self.outbox_of(&one));
+        self.last_outbox += u64::from(known.is_none());
+        let outbox = self.outboxes.entry(known.unwrap_or(self.last_outbox)).or_insert_with(|| {
+            let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0 };
+            new.schedule(now_ms, why != Blocked::Unspecified);
+            new
+        });
+        outbox.copies.push_back(Unsent { is_purged: false, ..one });
+    }
+
+    /// After a purge, a queue's pending copies are tried only once more.
+    pub(crate) fn purge_pending(&mut self, queue: u64) {
+        let all = self.outboxes.values_mut().flat_map(|outbox| &mut outbox.copies);
+        all.filter(|one| one.from.0 == queue).for_each(|one| one.is_purged = true);
+    }
+
+    /// Tries as many copies of the due outboxes as the machine says, or all.
+    pub(crate) fn retry_outboxes(&mut self) {
+        for (nth, id) in std::mem::take(&mut self.due_outboxes).into_iter().enumerate() {
+            let all = if self.told.is_some() || !self.has_outboxes { 0 } else { u64::MAX };
+            let step = take_first(&mut self.told, |step| (step.kind, step.first) == (Kind::Retried, id));
+            let most = step.map_or(all, |step| step.end);
+            if most > 0 {
+                self.drain(id, most);
+            } else if nth == 0 && self.has_outboxes {
+                self.complain(format!("outbox {id} is due, and was not tried"));
+            }
+        }
+    }
+
+    fn drain(&mut self, id: u64, most: u64) {
+        let Some(mut outbox) = self.outboxes.remove(&id) else { return };
+        let mut is_blocked = false;
+        for _ in 0..most {
+            let Some(one) = outbox.copies.front().filter(|_| !is_blocked) else { break };
+            let source = self.queues.values().find(|queue| queue.id == one.from.0);
+            let successors = source.and_then(|queue| match one.dead_letter {
+                Some(_) => Some(queue.declared.owners.clone()),
+                None => {
+                    let sub = queue.subs.get(&one.subscription)?;
+                    Some(Vec::from_iter(
+                        (sub.forward.to(one.from.2) == parts(&one.to).1).then_some(sub.owner),
+                    ))
+                }
+            });
+            let keeps = successors.is_some() && !one.is_purged;
+            let mut owners = one.owners.clone();
+            owners.extend(successors.into_iter().flatten().filter(|user| *user != 0));
+            match self.send(one, &owners) {
+                Sent::Blocked(_) if keeps => is_blocked = true,
+                sent => {
+                    self.account(one, sent);
+                    outbox.copies.pop_front();
+                    outbox.since_ms = self.now_ms;
+                }
+            }
+        }
+        if !outbox.copies.is_empty() {
+            outbox.schedule(self.now_ms, is_blocked);
+            self.outboxes.insert(id, outbox);
+        }
+    }
+
+    /// Sets which queues refuse publishes. Copies are never refused for that reason.
+    pub(crate) fn apply_pressure(&mut self, applies: bool) {
+        let pending: Vec<_> = self.queues.values().map(|queue| self.pending(queue.id)).collect();
+        for (queue, (messages, bytes)) in self.queues.values_mut().zip(pending) {
+            let is_over = applies && (messages >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX);
+            queue.pressure = is_over.then_some(Refusal::CopiesPending { messages, bytes });
+        }
+    }
+
+    /// The caller, and the earlier owners of the same topology that still exist.
+    pub(crate) fn with_owners(&self, before: &[u64]) -> Vec<u64> {
+        let exists = |user: &u64| self.users.values().any(|known| known.id == *user);
+        let others = before.iter().copied().filter(|user| *user != self.owner && exists(user));
+        let most = if self.has_outboxes && self.owner != 0 { 8 } else { 1 };
+        [self.owner].into_iter().chain(others).take(most).collect()
+    }
+}

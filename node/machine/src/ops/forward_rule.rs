@@ -1,0 +1,97 @@
+//! Publishes the copy of one message to the queue that a forward rule names.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::append::{self, Messages};
+use super::forward::Sent;
+use crate::command::ForwardOn;
+use crate::error::Stop;
+use crate::limits::{FORWARD_HEADER_PREFIX, FORWARD_HEADERS, FORWARD_THROUGH_MAX};
+use crate::message::{Header, Message, attributes};
+use crate::names::Name;
+use crate::reply::Refusal;
+use crate::store::{Store, StoreError};
+use crate::tables::row::{self, Unsent};
+use crate::tables::{QueueId, key};
+use crate::tx::Tx;
+use crate::versions::OWNERS;
+
+pub(super) fn publish<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    position: u64,
+    message: Message,
+) -> Result<Sent, StoreError> {
+    Ok(match append(tx, of, position, message) {
+        Ok(()) => Sent::Stored,
+        Err(Stop::Refused(Refusal::Invalid { field: "forward", .. })) => Sent::Dropped("it came from there"),
+        Err(Stop::Refused(refusal)) => Sent::refused(&refusal),
+        Err(Stop::Store(error)) => return Err(error),
+    })
+}
+
+fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Message) -> Result<(), Stop> {
+    let name = Name::stored(&of.to)?;
+    let queue = row::get_u64(&tx.rows, &key::queue_name(of.namespace, name))?;
+    let queue = queue.ok_or_else(|| Refusal::UnknownQueue(of.to.clone()))?;
+    let to = QueueId { namespace: of.namespace, queue };
+    let mut copy = copy(of, position, message, tx.version)?;
+    if !tx.queue(to)?.settings.priorities {
+        copy.priority = 0;
+    }
+    let bytes = Bytes::from(copy.encode_to_vec());
+    let lengths = [bytes.len() as u32]; // no message is nearly that long
+    let messages = Messages {
+        lengths: &lengths,
+        bytes: &bytes,
+        attributes: attributes(&copy),
+        producer: 0,
+        forwarded: tx.version >= OWNERS,
+    };
+    messages.check_attributes(tx, to)?;
+    append::plan(tx, to, messages)?.carry_out(tx)?;
+    Ok(())
+}
+
+/// A message as another queue gets it: due at once, with what it is about in its headers. Refused if it came
+/// from there, or through too many queues.
+fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
+    let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
+    let through = message.headers.iter().find(|header| header.name == name_of("through"));
+    // A client that publishes a message again starts its history anew.
+    let through = through.filter(|_| of.were_forwarded || version < OWNERS);
+    let through = through.map_or_else(String::new, |header| String::from_utf8_lossy(&header.value).into());
+    let mut through: Vec<&str> = through.split(',').filter(|name| !name.is_empty()).collect();
+    // No name has a tab.
+    let [from, to] = [&of.from_queue, &of.to].map(|name| name.replace(',', "\t"));
+    if !through.contains(&from.as_str()) {
+        through.push(&from);
+    }
+    if through.len() > FORWARD_THROUGH_MAX || through.contains(&to.as_str()) {
+        return Err(Refusal::Invalid { field: "forward", problem: "a circle".into() });
+    }
+    let on = ForwardOn::try_from(of.on).unwrap_or(ForwardOn::Unspecified);
+    let mut headers = message.headers;
+    headers.retain(|header| match version < OWNERS {
+        true => !header.name.starts_with(FORWARD_HEADER_PREFIX),
+        false => !FORWARD_HEADERS.contains(&header.name.as_str()),
+    });
+    for (what, value) in [
+        ("on", on.as_word().to_owned()),
+        ("from", of.from_queue.clone()),
+        ("subscription", of.from_subscription.clone()),
+        ("position", position.to_string()),
+        ("attempt", of.attempt.to_string()),
+        ("deaths", of.deaths.to_string()),
+        ("reason", of.reason.clone()),
+        ("id", message.id),
+        ("through", through.join(",")),
+    ] {
+        if !value.is_empty() {
+            headers.push(Header { name: name_of(what), value: value.into() });
+        }
+    }
+    let (id, delay_ms, deliver_at_ms, ttl_ms) = (String::new(), 0, 0, 0);
+    Ok(Message { id, headers, delay_ms, deliver_at_ms, ttl_ms, ..message })
+}

@@ -1,0 +1,93 @@
+//! Retries the pending copies of the outboxes that a tick found due, in order and within the work budget.
+
+use bytes::Bytes;
+
+use super::forward::{Copier, Sent};
+use crate::error::Stop;
+use crate::exchanges::options;
+use crate::limits::FORWARD_ROWS_MIN;
+use crate::lookup;
+use crate::outbox;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Forwarding, Outbox, Owner, Unsent};
+use crate::tables::{Blocked, Key, key};
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::work::{Kind, Step};
+
+pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result<(), StoreError> {
+    let until = tx.until_at_least(FORWARD_ROWS_MIN);
+    for (nth, place) in std::mem::take(&mut tx.due_outboxes).iter().enumerate() {
+        let mut outbox: Outbox = row::get(&tx.rows, place)?
+            .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
+        if tx.version < OUTBOXES || nth > 0 && tx.rows.touched() >= until {
+            // It keeps its time, so that it goes before those that had their turn.
+            tx.rows.insert(&key::deadline_outbox(outbox.due_ms, outbox.id, place), Bytes::new())?;
+            continue;
+        }
+        let blocked = drain(tx, copier, &mut outbox, until)?;
+        if outbox.messages == 0 {
+            tx.rows.delete(place)?;
+        } else {
+            outbox::schedule(tx, place, &mut outbox, blocked)?;
+            tx.put_message(place, &outbox)?;
+        }
+    }
+    Ok(())
+}
+
+/// Tries at least one copy, and stops at the first that is blocked.
+fn drain<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copier: &mut Copier,
+    outbox: &mut Outbox,
+    until: u64,
+) -> Result<Blocked, StoreError> {
+    let (all, step, mut blocked) = (key::all_pending(outbox.id), tx.steps.len(), Blocked::Unspecified);
+    tx.steps.push(Step {
+        time_ms: tx.now_ms,
+        kind: Kind::Retried,
+        queue: 0,
+        sub: 0,
+        first: outbox.id,
+        end: 0,
+    });
+    let goes_on = |tx: &Tx<'_, S>, blocked| {
+        blocked == Blocked::Unspecified && (tx.steps[step].end == 0 || tx.rows.touched() < until)
+    };
+    while goes_on(tx, blocked)
+        && let Some((place, value)) = tx.rows.first(&all, &all.end())?
+    {
+        let (of, mut done): (Unsent, _) = (row::decode(&place, value)?, 0);
+        let (is_abandoned, successor) = source(tx, &of)?;
+        while done < of.lengths.len() && goes_on(tx, blocked) {
+            tx.steps[step].end += 1;
+            match copier.send(tx, &of, done, successor.as_ref())? {
+                Sent::Blocked(why) if !is_abandoned => blocked = why,
+                sent => {
+                    sent.account(tx, &of, done)?;
+                    done += 1;
+                }
+            }
+        }
+        outbox::remove(tx, outbox, (&Key::read(&place)?, of), done)?;
+    }
+    Ok(blocked)
+}
+
+/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A deleted
+/// user never returns, so its copies would wait forever without a successor.
+fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Owner>), StoreError> {
+    let Some(queue) = tx.find_queue(of.source())? else { return Ok((true, None)) };
+    let is_purged = queue.purges != of.purges;
+    if of.dead_letter.is_some() {
+        return Ok((is_purged, options::of(tx, of.source())?.and_then(|row| row.owner)));
+    }
+    let rule: Option<Forwarding> = match lookup::sub(&tx.rows, of.source(), &of.from_subscription) {
+        Ok(sub) => row::get(&tx.rows, &key::forward(sub))?,
+        Err(Stop::Refused(_)) => return Ok((true, None)),
+        Err(Stop::Store(error)) => return Err(error),
+    };
+    // The owner of a rule with another target has not agreed to this one.
+    Ok((is_purged, rule.filter(|rule| rule.rules.to(of.on()) == of.to).and_then(|rule| rule.owner)))
+}

@@ -1,0 +1,37 @@
+//! Row keys for outboxes and their pending copies.
+
+use twox_hash::XxHash3_128;
+
+use super::{Due, Key, QueueId, Table};
+use crate::store::StoreError;
+use crate::tables::row::Unsent;
+
+/// Each subscription has its own outbox for a target, because their rules can have different owners.
+pub(crate) fn outbox(of: &Unsent) -> Key {
+    let kind = if of.dead_letter.is_some() { "exchange" } else { "queue" };
+    let target = [kind, &of.from_subscription, &of.to, &of.only].join("\0");
+    Key::table(Table::Outbox).queue(of.source()).u128(XxHash3_128::oneshot(target.as_bytes()))
+}
+
+pub(crate) fn all_pending(outbox: u64) -> Key {
+    Key::table(Table::Pending).u64(outbox)
+}
+
+pub(crate) fn pending(outbox: u64, number: u64) -> Key {
+    all_pending(outbox).u64(number)
+}
+
+pub(crate) fn pin(id: QueueId, first_position: u64) -> Key {
+    Key::table(Table::Pin).queue(id).u64(first_position)
+}
+
+pub(crate) fn deadline_outbox(time_ms: u64, id: u64, outbox: &Key) -> Key {
+    Key::table(Table::Deadline).u64(time_ms).u8(Due::Outbox as u8).u64(id).raw(outbox)
+}
+
+/// The id and key of the outbox that a [`deadline_outbox`] is about.
+pub(crate) fn of_deadline_outbox(row: &[u8]) -> Result<(u64, Key), StoreError> {
+    let unreadable = || StoreError("cannot decode the retry timer of an outbox".into());
+    let (id, key) = row.get(10..).and_then(<[u8]>::split_first_chunk).ok_or_else(unreadable)?;
+    Ok((u64::from_be_bytes(*id), Key::read(key)?))
+}

@@ -1,0 +1,144 @@
+//! Tests pending copies at scale: backpressure, quotas, fairness, large fan-outs and an upgrade.
+
+use quorate_machine::command::{
+    Batch, CreateQueue, DeadLetter, DeclareQueue, Forward, OnFull, Op, PutNamespace, QueueOptions,
+    QueueSettings, Quotas,
+};
+use quorate_machine::limits::{COMMAND_ROWS_MAX, ENTRY_ROWS, OUTBOX_RETRY_MS_MAX, PENDING_COPIES_MAX};
+use quorate_machine::read::{self, Stat};
+use quorate_machine::reply::Refusal;
+use quorate_machine::{apply, check};
+
+use crate::common::{World, publish};
+use crate::exchanges::bind;
+
+fn plain(name: &str) -> Op {
+    Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() })
+}
+
+fn expiring() -> QueueSettings {
+    QueueSettings { ttl_ms: 50, ..QueueSettings::default() }
+}
+
+fn ring(max_length: u64) -> QueueSettings {
+    QueueSettings { max_length, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() }
+}
+
+/// Its dead letters have the routing key `{name}-dead`.
+fn source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
+    let dead_letter =
+        Some(DeadLetter { exchange: exchange.into(), routing_key: Some(format!("{name}-dead")) });
+    let create = CreateQueue { name: name.into(), queue, ..CreateQueue::default() };
+    Op::DeclareQueue(DeclareQueue {
+        create,
+        options: QueueOptions { dead_letter, ..QueueOptions::default() },
+    })
+}
+
+fn world(ops: Vec<Op>) -> World {
+    let mut world = World { unchecked: true, ..World::new() };
+    assert!(world.entry(ops).iter().all(Result::is_ok));
+    world
+}
+
+fn stat(world: &World, queue: &str) -> Stat {
+    read::stat(&world.store, "default", queue, "").expect("it exists")
+}
+
+fn to(queue: &str, bodies: &[&str]) -> Op {
+    Op::Publish(publish(queue, (0, 0), 0, bodies))
+}
+
+/// Ticks until nothing is due. Returns the most rows that an entry touched.
+fn settle(world: &mut World) -> u64 {
+    world.after(OUTBOX_RETRY_MS_MAX).tick();
+    let mut most = world.rows();
+    while world.is_due() {
+        world.after(1).tick();
+        most = most.max(world.rows());
+    }
+    check::check(&world.store).expect("the state is sound");
+    most
+}
+
+#[test]
+fn source_with_too_many_pending_copies_refuses_publishes_and_loses_none() {
+    let world = &mut world(vec![source("jobs", ring(1), ""), plain("other")]);
+    let mut confirmed = 0;
+    let refusal = loop {
+        match world.one(to("jobs", &["x"; 4000])) {
+            Ok(_) => confirmed += 4000,
+            Err(refusal) => break refusal,
+        }
+        assert!(confirmed < 2 * PENDING_COPIES_MAX, "there is no backpressure");
+    };
+    assert!(matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1));
+    assert_eq!(to("jobs", &["x"]).precheck(&world.store).expect("memory works"), Some(refusal));
+    world
+        .entry(vec![to("other", &["x"]), plain("jobs-dead")])
+        .into_iter()
+        .for_each(|reply| assert!(reply.is_ok()));
+    assert!(settle(world) < 2 * ENTRY_ROWS);
+    assert_eq!(stat(world, "jobs-dead").length, confirmed - 1);
+    world.one(to("jobs", &["x"])).expect("the pressure is gone");
+}
+
+#[test]
+fn backlog_of_one_source_does_not_delay_the_dead_letters_of_another() {
+    let sources = [source("jobs", ring(1), ""), source("small", ring(1), "")];
+    let world = &mut world([plain("jobs-dead"), plain("small-dead")].into_iter().chain(sources).collect());
+    (0..5).for_each(|_| drop(world.publish(&["x"; 4000])));
+    world.one(to("small", &["a", "b"])).expect("it is valid");
+    assert_eq!(stat(world, "small-dead").length, 1);
+    assert!(stat(world, "jobs").pending_copies > 10_000);
+}
+
+#[test]
+fn pending_copies_count_against_the_byte_quota_but_do_not_block_themselves() {
+    let quotas = Some(Quotas { bytes: 100_000, ..Quotas::default() });
+    let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
+    let (world, body) = (&mut world(vec![quota, source("jobs", expiring(), "")]), "x".repeat(60_000));
+    world.publish(&[&body]);
+    settle(world);
+    assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));
+    assert!(matches!(world.one(to("jobs", &[&body])), Err(Refusal::QuotaReached { .. })));
+    world.one(plain("jobs-dead")).expect("the name is free");
+    settle(world);
+    assert_eq!(stat(world, "jobs-dead").length, 1);
+    assert!(read::namespace(&world.store, "default").expect("it exists").bytes < 61_000);
+}
+
+#[test]
+fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
+    for (queues, bytes) in [(40, 2 << 20), (600, 10)] {
+        let names: Vec<String> = (0..queues).map(|number| format!("q{number}")).collect();
+        let targets = names.iter().flat_map(|name| [plain(name), bind("amq.fanout", name, "")]);
+        let world = &mut world(targets.chain([source("jobs", expiring(), "amq.fanout")]).collect());
+        world.publish(&[&"x".repeat(bytes)]);
+        assert!(settle(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
+        assert!(names.iter().all(|name| stat(world, name).length == 1), "{queues} queues");
+    }
+}
+
+#[test]
+fn copies_that_version_5_left_waiting_survive_the_upgrade() {
+    let forward = Forward { dropped: "dead".into(), ..Forward::default() };
+    let jobs = Op::CreateQueue(CreateQueue {
+        name: "jobs".into(),
+        queue: ring(1),
+        forward,
+        ..CreateQueue::default()
+    });
+    let world = &mut World::new();
+    for op in [plain("dead"), jobs, to("jobs", &["x"; 4000]), to("jobs", &["x"; 4000])] {
+        let batch = Batch { format_version: 5, time_ms: 1, commands: vec![op.into()] };
+        apply(&mut world.store, &batch.encode()).expect("memory works");
+    }
+    let before = stat(world, "dead").length;
+    assert!(before < 7000, "{before}");
+    world.delete("dead").expect("it exists");
+    settle(world);
+    world.one(plain("dead")).expect("the name is free");
+    settle(world);
+    assert_eq!(before + stat(world, "dead").length, 7999);
+}

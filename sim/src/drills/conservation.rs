@@ -1,0 +1,141 @@
+//! Tests that no confirmed message is lost as a dead letter while its targets are full, deleted or unbound,
+//! and nodes crash. The check uses only what clients saw, so the reference model cannot excuse a loss.
+//!
+//! Each source queue holds one message, so every publish pushes the one before it out to the targets.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::{Buf as _, Bytes};
+use quorate_client::{
+    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Forward, NewQueue, OnFull, QueueOptions,
+    QueueSettings, Reason, SubscriptionSettings,
+};
+
+use super::harness::{Outcome, Stage, ms};
+use super::orders::bodies;
+use crate::disk::Loss;
+
+/// Has a forward rule to [`FORWARDED`].
+const WITH_RULE: &str = "with-rule";
+const FORWARDED: &str = "forwarded";
+/// Has the dead-letter exchange [`GATE`], which leads to [`FAN_OUT`] only while it is bound.
+const WITH_EXCHANGE: &str = "with-exchange";
+const GATE: &str = "gate";
+const FAN_OUT: [&str; 2] = ["fan-a", "fan-b"];
+const TARGETS: [&str; 3] = [FORWARDED, FAN_OUT[0], FAN_OUT[1]];
+const ROUNDS: u64 = 24;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    stage.ask("declare the topology", declare)?;
+    stage.ask("delete a target", async |client| match client.queues().delete(FORWARDED).await {
+        Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
+        deleted => deleted,
+    })?;
+    let (next, mut confirmed) = (Rc::new(Cell::new(0)), BTreeSet::new());
+    for round in 0..ROUNDS {
+        confirmed.extend(publish(stage, &next)?);
+        match stage.rng.below(6) {
+            0 | 1 => {
+                let (queue, limit) = (*stage.rng.pick(&TARGETS), stage.rng.between(1, 3 * round + 2));
+                set_limit(stage, queue, limit)?;
+            }
+            2 | 3 => {
+                let is_bound = stage.rng.percent(60);
+                set_bound(stage, is_bound)?;
+            }
+            4 => {
+                let (leader, loss) = (stage.leader()?, *stage.rng.pick(&[Loss::Unsynced, Loss::Torn]));
+                stage.world.crash(leader, loss);
+                stage.heal()?;
+            }
+            _ => stage.wait(ms(300))?,
+        }
+    }
+    publish(stage, &next)?; // pushes the last confirmed message out of its source
+    set_bound(stage, true)?;
+    TARGETS.into_iter().try_for_each(|queue| set_limit(stage, queue, 10_000))?;
+    stage.heal()?;
+    // Two of the longest retry intervals: one for the exchange, one for its queues.
+    stage.wait(ms(12_000))?;
+    TARGETS.into_iter().try_for_each(|queue| check(stage, queue, &confirmed))
+}
+
+fn limited(max_length: u64, on_full: OnFull) -> QueueSettings {
+    QueueSettings { max_length: Some(max_length), on_full: Some(on_full), ..QueueSettings::default() }
+}
+
+fn gate() -> Binding {
+    let mut binding = Binding::new(GATE, "amq.fanout", "");
+    binding.to_exchange = true;
+    binding
+}
+
+async fn declare(client: Client) -> Result<(), Error> {
+    let topology = client.topology();
+    for queue in TARGETS {
+        topology.declare_queue(queue, limited(2, OnFull::Reject), QueueOptions::default()).await?;
+    }
+    for queue in FAN_OUT {
+        topology.bind(Binding::new("amq.fanout", queue, "")).await?;
+    }
+    topology.declare_exchange(Exchange::new(GATE, ExchangeKind::Fanout)).await?;
+    let mut options = QueueOptions::default();
+    options.dead_letter = Some(DeadLetter { exchange: GATE.into(), routing_key: None });
+    topology.declare_queue(WITH_EXCHANGE, limited(1, OnFull::DropOldest), options).await?;
+    let forward = Forward { dropped: Some(FORWARDED.into()), ..Forward::default() };
+    let default_subscription = SubscriptionSettings { forward, ..SubscriptionSettings::default() };
+    let new = NewQueue { settings: limited(1, OnFull::DropOldest), default_subscription };
+    topology.declare_queue(WITH_RULE, new, QueueOptions::default()).await
+}
+
+/// Returns the confirmed numbers. An attempt with an unknown outcome is repeated with new ones.
+fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
+    let (next, count) = (Rc::clone(next), stage.rng.between(1, 5));
+    stage.ask("publish", move |client| {
+        let first = next.replace(next.get() + count);
+        async move {
+            let mut transaction = client.transaction();
+            for number in first..first + count {
+                for source in [WITH_RULE, WITH_EXCHANGE] {
+                    let body = Bytes::copy_from_slice(&number.to_be_bytes());
+                    transaction = transaction.publish(&client.raw_queue(source), body);
+                }
+            }
+            Box::pin(transaction.commit()).await.map(|_| first..first + count)
+        }
+    })
+}
+
+/// Creates the queue if it is missing.
+fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
+    stage.ask("set a limit", move |client| async move {
+        let settings = limited(limit, OnFull::Reject);
+        client
+            .topology()
+            .declare_queue(queue, limited(limit, OnFull::Reject), QueueOptions::default())
+            .await?;
+        let revision = client.queues().show(queue).await?.revision;
+        client.queues().update(queue, &settings, revision).await.map(drop)
+    })
+}
+
+fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
+    stage.ask("change a binding", move |client| async move {
+        let topology = client.topology();
+        if is_bound { topology.bind(gate()).await } else { topology.unbind(gate()).await }
+    })
+}
+
+/// The queue must hold each confirmed message, in order, and no message twice.
+fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> Outcome {
+    let stored = stage.ask("read a queue", move |client| async move { bodies(&client, queue).await })?;
+    let stored: Vec<u64> = stored.into_iter().map(|mut body| body.get_u64()).collect();
+    let is_unique = stored.iter().collect::<BTreeSet<_>>().len() == stored.len();
+    if is_unique && stored.iter().filter(|number| confirmed.contains(number)).eq(confirmed) {
+        return Ok(());
+    }
+    Err(format!("{queue} has {stored:?}, but confirmed were {confirmed:?}"))
+}
