@@ -78,7 +78,7 @@ fn a_slow_reader_gets_each_message_once() {
 
 /// Whoever only looks holds what it sees, and gives it back.
 #[tokio::test]
-async fn inspecting_messages_does_not_dead_letter_them() {
+async fn inspecting_messages_does_not_park_them() {
     let cluster = TestCluster::start().await;
     let command = |args: &[&str]| Command::new(&cluster.endpoints().join(","), args);
     command(&["queue", "create", "q", "--lease", "6s", "--max-attempts", "1"]).run().ok();

@@ -89,7 +89,7 @@ async fn longest(client: &Client, killed: &Killed) -> [Duration; 2] {
 /// Two workers, of which one is killed twenty times, and a message that kills both. With keys, short leases
 /// and few attempts, that used to park customers who had done nothing.
 #[test]
-fn worker_crashes_do_not_dead_letter_healthy_messages() {
+fn worker_crashes_do_not_park_healthy_messages() {
     let cluster = Cluster::start(1, &[]);
     let settings = [
         "--trace",

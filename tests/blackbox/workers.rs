@@ -121,7 +121,7 @@ fn stopping_worker_finishes_running_jobs_and_releases_the_rest() {
 
 /// Errors and panics are failures with a reason; what cannot be decoded is parked with one.
 #[test]
-fn worker_retries_failed_messages_but_dead_letters_undecodable_ones() {
+fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(10));
     runtime().block_on(async {

@@ -14,7 +14,7 @@ fn publish(api: &Curl, messages: impl Iterator<Item = Value>) {
 }
 
 #[test]
-fn discarding_dead_letters_by_reason_removes_exactly_what_the_dry_run_counted() {
+fn discarding_parked_messages_by_reason_removes_exactly_what_the_dry_run_counted() {
     let (_cluster, api) = single(&[], "");
     publish(&api, (0..500).map(|nth| json!({ "body": "", "key": (nth % 2).to_string() })));
     publish(&api, (500..600).map(|nth| json!({ "body": "", "key": (nth % 2).to_string() })));

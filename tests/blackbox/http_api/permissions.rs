@@ -190,7 +190,7 @@ fn every_route_needs_its_permission() {
 }
 
 #[test]
-fn discarding_dead_letters_by_reason_needs_peek_and_redrive_permissions() {
+fn discarding_parked_messages_by_reason_needs_peek_and_redrive_permissions() {
     let (_cluster, api) = super::single(&[], "");
     let admin = with_token(&api, &admin_token(&api));
     let statuses = [&["peek"][..], &["redrive"], &["peek", "redrive"]].map(|permissions| {

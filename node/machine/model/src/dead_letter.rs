@@ -77,7 +77,13 @@ impl Naive {
         Ok((copy, visited))
     }
 
-    pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter, owners: &[u64]) -> Sent {
+    pub(crate) fn dead_letter(
+        &mut self,
+        one: &Unsent,
+        to: &DeadLetter,
+        owners: &[u64],
+        before: Blocked,
+    ) -> Sent {
         let (copy, visited) = match self.dead_copy(one, to) {
             Ok(prepared) => prepared,
             Err(why) => return Sent::Dropped(why),
@@ -100,7 +106,12 @@ impl Naive {
         }
         let reached = self.reached(namespace, &copy, true);
         if reached.is_empty() || !is_here {
-            let drops = self.has_outboxes && self.drops_unroutable(one, to, &copy);
+            let is_bound = self
+                .topology(namespace)
+                .is_ok_and(|all| all.bindings.iter().any(|(one, _)| one.source == to.exchange));
+            let drops = self.has_outboxes
+                && (is_bound || before != Blocked::Unroutable)
+                && self.drops_unroutable(one, to, &copy);
             return if drops {
                 Sent::Dropped("it cannot be routed")
             } else {

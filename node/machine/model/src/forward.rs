@@ -168,8 +168,11 @@ impl Naive {
                 break;
             };
             let is_behind = self.has_outboxes && self.outbox_of(&next).is_some();
-            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { self.send(&next, &next.owners) }
-            {
+            match if is_behind {
+                Sent::Blocked(Blocked::Unspecified)
+            } else {
+                self.send(&next, &next.owners, Blocked::Unspecified)
+            } {
                 Sent::Blocked(why) if self.has_outboxes => self.postpone(next, why),
                 sent => self.account(&next, sent),
             }
@@ -190,9 +193,10 @@ impl Naive {
         self.unsent.extend(given_up);
     }
 
-    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
+    /// `before`: why the last attempt of its outbox failed.
+    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64], before: Blocked) -> Sent {
         let sent = match &one.dead_letter {
-            Some(to) => self.dead_letter(one, to, owners),
+            Some(to) => self.dead_letter(one, to, owners, before),
             None => self.send_by_rule(one, owners),
         };
         if sent != Sent::HandedOn {

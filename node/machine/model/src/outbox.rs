@@ -21,12 +21,14 @@ pub struct Outbox {
     /// When it was created, or a copy last left it.
     since_ms: u64,
     pub(crate) due_ms: u64,
+    blocked: Blocked,
 }
 
 impl Outbox {
-    fn schedule(&mut self, now_ms: u64, is_blocked: bool) {
+    fn schedule(&mut self, now_ms: u64, blocked: Blocked) {
         let wait_ms = (now_ms - self.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX);
-        self.due_ms = now_ms + if is_blocked { wait_ms } else { 0 };
+        self.due_ms = now_ms + if blocked == Blocked::Unspecified { 0 } else { wait_ms };
+        self.blocked = blocked;
     }
 }
 
@@ -49,8 +51,8 @@ impl Naive {
         let (now_ms, known) = (self.now_ms, self.outbox_of(&one));
         self.last_outbox += u64::from(known.is_none());
         let outbox = self.outboxes.entry(known.unwrap_or(self.last_outbox)).or_insert_with(|| {
-            let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0 };
-            new.schedule(now_ms, why != Blocked::Unspecified);
+            let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0, blocked: why };
+            new.schedule(now_ms, why);
             new
         });
         outbox.copies.push_back(Unsent { is_purged: false, ..one });
@@ -78,9 +80,9 @@ impl Naive {
 
     fn drain(&mut self, id: u64, most: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else { return };
-        let mut is_blocked = false;
+        let mut blocked = Blocked::Unspecified;
         for _ in 0..most {
-            let Some(one) = outbox.copies.front().filter(|_| !is_blocked) else { break };
+            let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };
             let source = self.queues.values().find(|queue| queue.id == one.from.0);
             let successors = source.and_then(|queue| match one.dead_letter {
                 Some(_) => Some(queue.declared.owners.clone()),
@@ -94,8 +96,8 @@ impl Naive {
             let keeps = successors.is_some() && !one.is_purged;
             let mut owners = one.owners.clone();
             owners.extend(successors.into_iter().flatten().filter(|user| *user != 0));
-            match self.send(one, &owners) {
-                Sent::Blocked(_) if keeps => is_blocked = true,
+            match self.send(one, &owners, outbox.blocked) {
+                Sent::Blocked(why) if keeps => blocked = why,
                 sent => {
                     self.account(one, sent);
                     outbox.copies.pop_front();
@@ -104,7 +106,7 @@ impl Naive {
             }
         }
         if !outbox.copies.is_empty() {
-            outbox.schedule(self.now_ms, is_blocked);
+            outbox.schedule(self.now_ms, blocked);
             self.outboxes.insert(id, outbox);
         }
     }

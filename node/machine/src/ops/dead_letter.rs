@@ -15,18 +15,20 @@ use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, LONG_ROW_BYTES};
 use crate::message::{Header, Message, attributes};
 use crate::names::Name;
 use crate::outbox;
-use crate::store::{Store, StoreError};
+use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// `permits` says whether the owners may publish to a queue or exchange.
+/// `permits` says whether the owners may publish to a queue or exchange. `was_unroutable`: the last attempt
+/// could not route it.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     (of, number): (&Unsent, usize),
     to: &DeadLetter,
     message: &Message,
+    was_unroutable: bool,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
 ) -> Result<Sent, StoreError> {
     let (copy, visited) = match prepare(tx, of, to, message) {
@@ -57,7 +59,7 @@ pub(super) fn publish<S: Store>(
     }
     let targets = match Walk::new(tx, of.namespace).targets(tx, &copy, true) {
         Ok(targets) if !targets.is_empty() => targets,
-        Ok(_) if keeps && drops_unroutable(tx, of, &copy)? => {
+        Ok(_) if keeps && drops_unroutable(tx, of, &copy, was_unroutable)? => {
             return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
         }
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
@@ -78,10 +80,18 @@ pub(super) fn publish<S: Store>(
     Ok(result)
 }
 
-/// Whether the queue follows RabbitMQ in dropping a dead letter that matches no binding. A binding that is only
-/// stopped still counts.
-fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, copy: &Message) -> Result<bool, StoreError> {
-    if tx.find_queue(of.source())?.is_none() {
+/// Whether the queue follows RabbitMQ in dropping a dead letter that matches no binding. A binding that is
+/// only stopped still counts.
+fn drops_unroutable<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    copy: &Message,
+    was_unroutable: bool,
+) -> Result<bool, StoreError> {
+    // What waited for the exchange must survive the moment between its creation and its first binding.
+    let bindings = key::bindings_from(of.namespace, &copy.exchange());
+    let awaits_binding = was_unroutable && tx.rows.first(&bindings, &bindings.end())?.is_none();
+    if awaits_binding || tx.find_queue(of.source())?.is_none() {
         return Ok(false);
     }
     let labels = options::of(tx, of.source())?.unwrap_or_default().options.labels;

@@ -166,7 +166,7 @@ impl Copier {
             return outbox::push(tx, of.clone(), Blocked::Unspecified).map(|()| count);
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
-            match self.send(tx, of, sent, None)? {
+            match self.send(tx, of, sent, None, Blocked::Unspecified)? {
                 Sent::Blocked(why) if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
                 }
@@ -178,12 +178,14 @@ impl Copier {
     }
 
     /// Tries to copy one message. The permissions of `successor` count if the rule's own owner lacks them.
+    /// `before`: why the last attempt failed.
     pub(super) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         of: &Unsent,
         number: usize,
         successor: Option<&Owner>,
+        before: Blocked,
     ) -> Result<Sent, StoreError> {
         let mut owners = Owners::default();
         let mut permits = |tx: &Tx<'_, S>, to: &str| {
@@ -195,7 +197,9 @@ impl Copier {
         }
         let message = self.read(&tx.rows, of, number)?;
         let sent = match &of.dead_letter {
-            Some(to) => dead_letter::publish(tx, (of, number), to, &message, permits)?,
+            Some(to) => {
+                dead_letter::publish(tx, (of, number), to, &message, before == Blocked::Unroutable, permits)?
+            }
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
         take_noted(tx, &mut self.fresh);

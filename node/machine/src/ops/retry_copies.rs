@@ -62,7 +62,7 @@ fn drain<S: Store>(
         let (is_abandoned, successor) = source(tx, &of)?;
         while done < of.lengths.len() && goes_on(tx, blocked) {
             tx.steps[step].end += 1;
-            match copier.send(tx, &of, done, successor.as_ref())? {
+            match copier.send(tx, &of, done, successor.as_ref(), outbox.blocked())? {
                 Sent::Blocked(why) if !is_abandoned => blocked = why,
                 sent => {
                     sent.account(tx, &of, done)?;

@@ -178,14 +178,24 @@ fn dead_letters_wait_for_a_missing_exchange_and_binding() {
 }
 
 #[test]
-fn at_most_once_amqp_queue_drops_a_dead_letter_only_if_the_exchange_has_no_matching_binding() {
-    let mut both = Both::with([declare("jobs", "late", &[AMQP])]);
+fn at_most_once_amqp_queue_drops_a_dead_letter_that_matches_no_binding() {
+    let mut both = Both::with([declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
-    both.wait();
-    assert_eq!(both.counts(), [1, 0, 0]);
-    both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
-    both.wait();
     assert_eq!((both.counts(), both.warnings()), ([0, 0, 1], vec![Warning::CopiesDropped(1)]));
+}
+
+#[test]
+fn at_most_once_dead_letters_for_a_missing_exchange_wait_until_its_first_binding() {
+    for (key, expected) in [("dead", [0, 1, 0]), ("other", [0, 0, 1])] {
+        let mut both = Both::with([target("dead", 9), declare("jobs", "late", &[AMQP])]);
+        both.publish("ab");
+        both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
+        both.wait();
+        assert_eq!(both.counts(), [1, 0, 0]);
+        both.run(bind("late", "dead", key));
+        both.wait();
+        assert_eq!(both.counts(), expected);
+    }
 }
 
 #[test]

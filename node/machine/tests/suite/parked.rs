@@ -71,7 +71,7 @@ fn discard_job_ignores_messages_published_after_it_started() {
 
 /// What it redrove is parked again before it is over, and is one run with what lies behind its end.
 #[test]
-fn redrive_job_ends_even_if_messages_are_dead_lettered_again() {
+fn redrive_job_ends_even_if_messages_are_parked_again() {
     let mut world = parked(&["a", "b"]);
     let command = Unpark {
         queue: "jobs".into(),

@@ -88,7 +88,7 @@ fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u
 }
 
 #[test]
-fn only_the_message_that_crashes_consumers_is_dead_lettered() {
+fn only_the_message_that_crashes_consumers_is_parked() {
     let orders = [(Order::None, 0), (Order::Key, 1), (Order::Key, 8), (Order::Total, 0)];
     for (order, per_key_inflight) in orders {
         for (credit, concurrency) in [(1, 1), (2, 1), (32, 32), (256, 1), (256, 32)] {

@@ -72,7 +72,7 @@ fn retry_revokes_later_leases_of_its_key_only() {
 }
 
 #[test]
-fn dead_lettering_or_discarding_a_message_does_not_revoke_later_leases() {
+fn parking_or_discarding_a_message_does_not_revoke_later_leases() {
     let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);

@@ -7,7 +7,7 @@ fn parking_keys(max_attempts: u32) -> Settings {
 }
 
 #[test]
-fn last_failed_attempt_dead_letters_the_message_with_its_failure_reasons() {
+fn last_failed_attempt_parks_the_message_with_its_failure_reasons() {
     let mut world = World::new(exhausting(Order::None, 2, OnExhausted::Park));
     world.publish(&keyed("-"));
     let one = world.attach("", 1, 9);
@@ -38,7 +38,7 @@ fn only_the_last_eight_failure_reasons_are_kept() {
 }
 
 #[test]
-fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_ones() {
+fn parking_a_key_includes_its_later_messages_but_not_earlier_ones() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaab"));
     let one = world.attach("", 1, 9);
@@ -57,7 +57,7 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_ones() {
 }
 
 #[test]
-fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
+fn redriving_one_message_of_a_parked_key_resumes_delivery_for_the_key() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aaa"));
     let one = world.attach("", 1, 9);
@@ -70,7 +70,7 @@ fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
 }
 
 #[test]
-fn dead_lettered_key_resumes_after_discarding_the_whole_key_but_not_one_message() {
+fn parked_key_resumes_after_discarding_the_whole_key_but_not_one_message() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("aab"));
     let one = world.attach("", 1, 9);
@@ -86,7 +86,7 @@ fn dead_lettered_key_resumes_after_discarding_the_whole_key_but_not_one_message(
 }
 
 #[test]
-fn dead_lettered_key_with_no_messages_left_still_dead_letters_new_ones() {
+fn parked_key_with_no_messages_left_still_parks_new_ones() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("a"));
     let one = world.attach("", 1, 9);
@@ -100,7 +100,7 @@ fn dead_lettered_key_with_no_messages_left_still_dead_letters_new_ones() {
 }
 
 #[test]
-fn removing_a_dead_lettered_message_unblocks_later_ones() {
+fn removing_a_parked_message_unblocks_later_ones() {
     for (order, on_exhausted, before, after) in [
         (Order::Key, OnExhausted::ParkKey, "ppp1", ".111"),
         (Order::Total, OnExhausted::Block, "prrr", ".111"),
@@ -127,7 +127,7 @@ fn take(position: u64) -> Op {
 }
 
 #[test]
-fn message_dead_lettered_along_with_its_key_keeps_its_attempt_count() {
+fn message_parked_along_with_its_key_keeps_its_attempt_count() {
     let mut world = World::new(parking_keys(3));
     world.publish(&keyed("aa"));
     let one = world.attach("", 1, 9);
@@ -139,7 +139,7 @@ fn message_dead_lettered_along_with_its_key_keeps_its_attempt_count() {
 }
 
 #[test]
-fn dead_lettering_a_message_without_a_key_affects_no_other_message() {
+fn parking_a_message_without_a_key_affects_no_other_message() {
     let mut world = World::new(parking_keys(1));
     world.publish(&keyed("--"));
     let one = world.attach("", 1, 9);
@@ -149,7 +149,7 @@ fn dead_lettering_a_message_without_a_key_affects_no_other_message() {
 }
 
 #[test]
-fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_due() {
+fn delayed_messages_and_retries_of_a_parked_key_are_parked_when_due() {
     let mut world = World::new(parking_keys(2));
     let late = Message { key: "a".into(), delay_ms: 500, ..Message::default() };
     world.publish(&keyed("aa"));
@@ -180,7 +180,7 @@ fn block_policy_holds_later_messages_until_the_failed_one_is_redriven_or_discard
 }
 
 #[test]
-fn message_dead_lettered_by_its_consumer_does_not_trigger_the_block_policy() {
+fn message_parked_by_its_consumer_does_not_trigger_the_block_policy() {
     let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);
@@ -193,7 +193,7 @@ fn message_dead_lettered_by_its_consumer_does_not_trigger_the_block_policy() {
 }
 
 #[test]
-fn discard_by_filter_skips_messages_dead_lettered_only_because_of_their_key() {
+fn discard_by_filter_skips_messages_parked_only_because_of_their_key() {
     let mut world = World::new(parking_keys(1));
     let message = |key: &'static str, subject: &str| Message {
         key: key.into(),

@@ -18,7 +18,7 @@ fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
 }
 
 #[test]
-fn acks_are_applied_before_retries_and_dead_lettering() {
+fn acks_are_applied_before_retries_and_parking() {
     let mut world = World::new(settings(Order::Total));
     world.publish(&keyed("---"));
     let one = world.attach("", 1, 9);

@@ -55,7 +55,7 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_later_leases() {
 }
 
 #[test]
-fn dead_lettered_messages_never_expire() {
+fn parked_messages_never_expire() {
     let mut world = World::new(exhausting(Order::None, 1, OnExhausted::Park));
     world.publish(&[expiring(50)]);
     let one = world.attach("", 1, 9);
@@ -68,7 +68,7 @@ fn dead_lettered_messages_never_expire() {
 }
 
 #[test]
-fn message_dead_lettered_along_with_its_key_outlives_its_ttl() {
+fn message_parked_along_with_its_key_outlives_its_ttl() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
         let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
         let message = Message { key: "a".into(), ..expiring(50) };
