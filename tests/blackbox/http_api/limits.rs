@@ -59,6 +59,19 @@ fn hostile_bodies_are_rejected_in_bounded_memory() {
 }
 
 #[test]
+fn unfinished_chunked_uploads_reserve_only_about_their_size() {
+    let (cluster, api) = single(&[], "");
+    let head = format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
+    let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
+    let uploads: Vec<TcpStream> = (0..12).map(|_| open(&cluster.nodes()[0], &begun)).collect();
+    api.ok(PUBLISH, vec![b'x'; 9 << 20]);
+    for mut upload in &uploads {
+        upload.write_all(b"0\r\n\r\n").expect("it reads");
+        assert_eq!(status_line(upload), "HTTP/1.1 201");
+    }
+}
+
+#[test]
 fn largest_message_round_trips_through_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let api = api_of(&cluster, cluster.follower());

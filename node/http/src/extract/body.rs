@@ -23,6 +23,10 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// Holds the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
+/// A body of unknown length reserves memory as it arrives, up to this. A longer one reserves its maximum at
+/// once, so that large uploads cannot each hold a part of the budget and wait for the rest.
+const GROWING_BYTES_MAX: usize = 1024 * 1024;
+
 /// A body of at most `MAX` bytes, with its request's headers.
 pub struct RawBody<const MAX: usize> {
     pub headers: HeaderMap,
@@ -80,8 +84,10 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             if bytes.len() + chunk.len() > MAX {
                 return Err(too_large());
             }
-            if bytes.len() + chunk.len() > reserved {
-                (memory, reserved) = (Some(reserve(MAX).await?), MAX);
+            let needed = bytes.len() + chunk.len();
+            if needed > reserved {
+                reserved = if needed <= GROWING_BYTES_MAX { needed.next_power_of_two() } else { MAX };
+                memory = Some(reserve(reserved).await?);
             }
             bytes.extend_from_slice(&chunk);
         }
