@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_machine::check_name;
 use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User};
-use quorate_machine::limits::{PAGE_MAX, PASSWORD_BYTES_MAX};
+use quorate_machine::limits::{PAGE_MAX, PASSWORD_BYTES_MAX, TOKENS_MAX};
 use quorate_machine::read::{self, UserInfo};
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::OWNERS;
@@ -17,6 +17,14 @@ use super::{Context, Service, bounded, or_default};
 const ATTEMPTS_MAX: u32 = 8;
 /// Length of the shortest password, in bytes: NIST SP 800-63B.
 const PASSWORD_BYTES_MIN: usize = 8;
+
+/// The token of a browser session is named with this and 12 hexadecimal digits.
+pub const SESSION_PREFIX: &str = "session-";
+
+fn is_session(token: &ApiToken) -> bool {
+    let is_id = |id: &str| id.len() == 12 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    token.expires_ms != 0 && token.name.strip_prefix(SESSION_PREFIX).is_some_and(is_id)
+}
 
 /// What is to become of a user.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -53,7 +61,7 @@ impl Service {
         self.propose(context, PutUser { name, revision: 0, user: Some(user) }).await.map(drop)
     }
 
-    /// Changes the password or the grants of a user.
+    /// Changes the password or the grants of a user. A new password ends the sessions of the old one.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -71,7 +79,10 @@ impl Service {
             None => None,
         };
         let changed = |user: &mut User| {
-            user.password = password.clone().unwrap_or_else(|| user.password.clone());
+            if let Some(password) = &password {
+                user.password.clone_from(password);
+                user.tokens.retain(|token| !is_session(token));
+            }
             less.iter().for_each(|one| revoke(&mut user.grants, one));
             more.iter().cloned().for_each(|one| grant(&mut user.grants, one));
             Ok(())
@@ -105,7 +116,7 @@ impl Service {
         Ok(found)
     }
 
-    /// Adds a token of a user, by its name and hash.
+    /// Adds a token of a user, by its name and hash. At the limit, it replaces the oldest browser session.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -123,6 +134,12 @@ impl Service {
             let now_ms = time.now_ms();
             let expires_ms = if ttl_ms == 0 { 0 } else { now_ms.saturating_add(ttl_ms) };
             user.tokens.retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms);
+            // Tokens are in the order of their creation.
+            if user.tokens.len() >= TOKENS_MAX
+                && let Some(oldest) = user.tokens.iter().position(is_session)
+            {
+                user.tokens.remove(oldest);
+            }
             user.tokens.push(ApiToken { name: name.clone(), hash: hash.clone(), expires_ms });
             Ok(())
         };

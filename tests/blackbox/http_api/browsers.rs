@@ -58,6 +58,23 @@ fn session_cookie_works_only_with_the_csrf_header_and_until_logout() {
 }
 
 #[test]
+fn sessions_end_with_a_password_change_and_never_use_up_the_token_limit() {
+    let (cluster, api) = single(&[], "");
+    let admin = with_token(&api, &admin_token(&api));
+    admin.ok("PUT /v1/users/ada", r#"{"password":"ada's secret"}"#);
+    let log_in = |nth: usize| {
+        let jar = cluster.path(&format!("cookies-{nth}"));
+        api.with(&["-c", &jar, "-u", "ada:ada's secret"]).ok("POST /v1/session", "");
+        api.with(&["-b", &jar]).header("X-Requested-With: console")
+    };
+    let sessions: Vec<_> = (0..=quorate_machine::limits::TOKENS_MAX).map(log_in).collect();
+    sessions[0].call("GET /v1/session", "").fails(401, "revoked");
+    sessions[1].get("/v1/session");
+    admin.ok("PATCH /v1/users/ada", r#"{"password":"a new secret"}"#);
+    sessions[1].call("GET /v1/session", "").fails(401, "revoked");
+}
+
+#[test]
 fn stored_markup_is_never_served_as_a_page() {
     let (_cluster, api) = single(&[], "");
     api.header("Content-Type: text/html").ok("POST /v1/queues/q/messages", "<script>1</script>");

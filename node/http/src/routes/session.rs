@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_node::service::access::credentials::Credentials;
 use quorate_node::service::access::{Principal, Proof};
+use quorate_node::service::users::SESSION_PREFIX;
 use serde::Serialize;
 
 use super::users::{User, issue};
@@ -18,8 +19,6 @@ use crate::route::{Route, routes};
 pub const ROUTES: &[Route] = routes![who_am_i, log_in, log_out];
 
 const LIFETIME_SECONDS: u64 = 12 * 60 * 60;
-/// Names of the tokens that logins create begin with this.
-const TOKEN_PREFIX: &str = "session-";
 /// Browsers drop a larger cookie without notice.
 const COOKIE_BYTES_MAX: usize = 4000;
 
@@ -72,7 +71,7 @@ async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
     let token = match (&caller.credentials, caller.context.principal()) {
         (Credentials::Token(token), _) => token.clone(),
         (Credentials::Password(..), Principal::User(user)) => {
-            let name = format!("{TOKEN_PREFIX}{}", quorate_raft::hex(&caller.service().random_id()[..6]));
+            let name = format!("{SESSION_PREFIX}{}", quorate_raft::hex(&caller.service().random_id()[..6]));
             issue(&caller, &user.name, name, LIFETIME_SECONDS * 1000).await?
         }
         _ => return Err(Problem::invalid("a session needs a user's password or a token")),
@@ -92,7 +91,7 @@ async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
 async fn log_out(caller: Caller) -> Result<impl IntoResponse> {
     if let Principal::User(user) = caller.context.principal()
         && user.until_ms != 0
-        && matches!(&user.by, Proof::Token(name) if name.starts_with(TOKEN_PREFIX))
+        && matches!(&user.by, Proof::Token(name) if name.starts_with(SESSION_PREFIX))
     {
         caller.service().revoke_own_token(&caller.context).await?;
     }
