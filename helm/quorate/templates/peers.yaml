@@ -18,6 +18,6 @@ spec:
     - name: peer
       port: 7401
       targetPort: peer
-      appProtocol: {{ include "quorate.tlsSecret" $ | empty | ternary "kubernetes.io/h2c" "https" }}
+      appProtocol: {{ include "quorate.tlsSecret" $ | empty | ternary "tcp" "https" }}
 {{- end }}
 {{- end }}

@@ -52,7 +52,7 @@ spec:
     - name: peer
       port: 7401
       targetPort: peer
-      appProtocol: {{ $tls | empty | ternary "kubernetes.io/h2c" "https" }}
+      appProtocol: {{ $tls | empty | ternary "tcp" "https" }}
     - name: http
       port: 7402
       targetPort: http
