@@ -65,6 +65,9 @@ pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
 
+/// What the keys, index row and owners of an exchange or binding count against the byte quota.
+pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;
+
 /// Users that a binding or dead-letter exchange remembers as its owners.
 pub const OWNERS_MAX: usize = 8;
 

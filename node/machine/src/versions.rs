@@ -38,7 +38,7 @@ pub const PAGED_LANES: u32 = 4;
 /// marks a redelivery.
 pub const EXCHANGES: u32 = 5;
 /// A copy that cannot be stored waits in an outbox at its source instead of being dropped. Bindings and
-/// dead-letter exchanges have several owners.
+/// dead-letter exchanges have several owners. Exchanges and bindings count against the byte quota.
 pub const OUTBOXES: u32 = 6;
 
 /// The versions of entries and rows that a program reads and writes.

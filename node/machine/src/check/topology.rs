@@ -7,7 +7,7 @@ use crate::exchanges::{self, matching};
 use crate::names::Name;
 use crate::store::Read;
 use crate::tables::key::Fields;
-use crate::tables::row::{self, Namespace, Options, OwnedBinding};
+use crate::tables::row::{self, Namespace, Options, OwnedBinding, OwnedExchange};
 use crate::tables::{Table, key};
 
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
@@ -22,9 +22,11 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     ensure(expected.eq(&with_options), || "queue options do not match the queues".into())?;
 
     let namespace_of = |key: &[u8]| Fields::of(key.get(..5).unwrap_or_default()).u32().map_err(failed);
-    let mut counts: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-    for (key, _) in scan(store, &key::all(Table::Exchange))? {
-        counts.entry(namespace_of(&key)?).or_default().0 += 1;
+    let mut counts: BTreeMap<u32, (u64, u64, u64)> = BTreeMap::new();
+    for (key, value) in scan(store, &key::all(Table::Exchange))? {
+        let counted = counts.entry(namespace_of(&key)?).or_default();
+        counted.0 += 1;
+        counted.2 += row::decode::<OwnedExchange>(&key, value).map_err(failed)?.charged_bytes;
     }
     let bindings = scan(store, &key::all(Table::Binding))?;
     ensure(scan(store, &key::all(Table::Bound))?.len() == bindings.len(), || {
@@ -32,8 +34,10 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     })?;
     for (key, value) in bindings {
         let namespace = namespace_of(&key)?;
-        let OwnedBinding { binding, cascades, .. } = row::decode(&key, value).map_err(failed)?;
+        let OwnedBinding { binding, cascades, charged_bytes, .. } =
+            row::decode(&key, value).map_err(failed)?;
         counts.entry(namespace).or_default().1 += u64::from(cascades);
+        counts.entry(namespace).or_default().2 += charged_bytes;
         let find = |name| exchanges::find(store, namespace, name).map_err(failed);
         let source = find(&binding.source)?.ok_or_else(|| format!("{binding:?} has no source"))?;
         let queue = key::queue_name(namespace, Name::stored(&binding.target).map_err(failed)?);
@@ -51,7 +55,11 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let row: Namespace = row::decode(&key, value).map_err(failed)?;
         let counted = counts.remove(&namespace_of(&key)?).unwrap_or_default();
-        ensure((row.exchanges, row.cascading) == counted, || format!("wrong exchange counters in {row:?}"))?;
+        ensure((row.exchanges, row.cascading, row.topology_bytes) == counted, || {
+            format!("wrong exchange counters in {row:?}")
+        })?;
     }
-    ensure(counts.values().all(|left| *left == (0, 0)), || "exchanges of a missing namespace remain".into())
+    ensure(counts.values().all(|left| *left == (0, 0, 0)), || {
+        "exchanges of a missing namespace remain".into()
+    })
 }

@@ -34,6 +34,7 @@ pub(crate) fn find(
         return Ok(Some(OwnedExchange {
             exchange: Exchange { kind: kind.into(), ..Exchange::default() },
             owner: None,
+            charged_bytes: 0,
         }));
     }
     Name::queue("exchange", name).map_or(Ok(None), |name| row::get(rows, &key::exchange(namespace, name)))

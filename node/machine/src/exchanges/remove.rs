@@ -49,17 +49,23 @@ pub(crate) fn binding<S: Store>(
     namespace: u32,
     row: &Key,
 ) -> Result<Option<String>, StoreError> {
-    let Some(OwnedBinding { binding, cascades, .. }) = row::get(&tx.rows, row)? else { return Ok(None) };
+    let Some(OwnedBinding { binding, cascades, charged_bytes, .. }) = row::get(&tx.rows, row)? else {
+        return Ok(None);
+    };
     tx.rows.delete(row)?;
     tx.rows.remove(&key::bound(namespace, &binding), row)?;
     let counts = tx.namespace(namespace)?;
     counts.cascading = counts.cascading.saturating_sub(cascades.into());
+    counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);
     Ok(Some(binding.source))
 }
 
 /// Removes an exchange, but not its bindings.
 pub(crate) fn exchange<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, name: &str) -> Result<(), StoreError> {
+    // Not counted, because entries of earlier versions must touch as many rows as they did.
+    let charged_bytes = find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;
     counts.exchanges = counts.exchanges.saturating_sub(1);
+    counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);
     tx.rows.delete(&key::exchange(namespace, Name::stored(name)?))
 }

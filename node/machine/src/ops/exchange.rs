@@ -1,11 +1,12 @@
 //! Creates and deletes exchanges and bindings.
 
 use bytes::Bytes;
+use prost::Message as _;
 
 use crate::command::{Bind, DeclareExchange, RemoveExchange};
 use crate::error::{Done, Stop};
 use crate::exchanges::{self, matching, remove, rows_under};
-use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
+use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX, TOPOLOGY_OVERHEAD_BYTES};
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store};
@@ -13,13 +14,14 @@ use crate::tables::row::{self, OwnedBinding, OwnedExchange};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
-use crate::{lookup, owner};
+use crate::{lookup, owner, quotas};
 
 pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareExchange) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     if exchanges::find(&tx.rows, namespace, &command.name)?.is_none() {
         below("exchanges in a namespace", tx.namespace(namespace)?.exchanges, EXCHANGES_MAX)?;
         let row = OwnedExchange {
+            charged_bytes: charge(tx, namespace, command.name.len() + command.exchange.encoded_len())?,
             exchange: command.exchange.clone(),
             owner: owner::current(tx, &command.namespace),
         };
@@ -66,6 +68,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     };
     let lookup = matching::lookup_key(kind, &binding.key);
     let row = key::binding(namespace, binding, lookup);
+    let before: Option<OwnedBinding> = if tx.version >= OUTBOXES { row::get(&tx.rows, &row)? } else { None };
+    let mut charged_bytes = before.as_ref().map_or(0, |before| before.charged_bytes);
     if known.is_none() {
         for (what, all) in [
             ("bindings to one target", key::bindings_to(namespace, binding.to_exchange, &binding.target)),
@@ -78,15 +82,28 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
         }
         if cascades {
             below("bindings to auto-delete exchanges", tx.namespace(namespace)?.cascading, BINDINGS_MAX)?;
+        }
+        charged_bytes = charge(tx, namespace, binding.encoded_len())?;
+        if cascades {
             tx.namespace(namespace)?.cascading += 1;
         }
         tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
     }
     // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
-    let before: Option<OwnedBinding> = if tx.version >= OUTBOXES { row::get(&tx.rows, &row)? } else { None };
     let owner = owner::joined(tx, &command.namespace, before.and_then(|before| before.owner).as_ref())?;
-    tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades })?;
+    tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades, charged_bytes })?;
     Ok(Reply::Done)
+}
+
+/// Counts a new exchange or binding of this encoded size against the byte quota. Returns what it costs.
+fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
+    if tx.version < OUTBOXES {
+        return Ok(0);
+    }
+    let (bytes, counts) = (TOPOLOGY_OVERHEAD_BYTES + encoded as u64, tx.namespace(namespace)?);
+    quotas::check_bytes(counts, bytes)?;
+    counts.topology_bytes += bytes;
+    Ok(bytes)
 }
 
 fn below(what: &'static str, count: u64, limit: u64) -> Result<(), Stop> {

@@ -31,8 +31,8 @@ pub struct NamespaceInfo {
     pub producers: u64,
     /// Keys in its KV.
     pub keys: u64,
-    /// What is stored: messages, pending copies, and keys and values of the KV. Those of deleted queues count
-    /// until they are swept.
+    /// What is stored: messages, pending copies, exchanges, bindings, and keys and values of the KV. Messages
+    /// of deleted queues count until they are swept.
     pub bytes: u64,
 }
 
@@ -91,6 +91,6 @@ fn info(name: &str, row: Namespace) -> NamespaceInfo {
         consumers: row.consumers,
         producers: row.producers,
         keys: row.kv_keys,
-        bytes: row.bytes + row.kv_bytes + row.pinned_bytes,
+        bytes: row.bytes + row.kv_bytes + row.pinned_bytes + row.topology_bytes,
     }
 }

@@ -61,6 +61,9 @@ pub(crate) struct Namespace {
     /// Size of the bodies that are stored only for pending copies.
     #[prost(uint64, tag = "19")]
     pub pinned_bytes: u64,
+    /// Size of its exchanges and bindings.
+    #[prost(uint64, tag = "20")]
+    pub topology_bytes: u64,
 }
 
 impl Namespace {

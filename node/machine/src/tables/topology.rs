@@ -27,6 +27,9 @@ pub(crate) struct OwnedExchange {
     /// Messages go to the alternate exchange on behalf of this user.
     #[prost(message, optional, tag = "2")]
     pub owner: Option<Owner>,
+    /// What it counts against the byte quota; 0 if it was created before version 6.
+    #[prost(uint64, tag = "3")]
+    pub charged_bytes: u64,
 }
 
 /// See [`super::Table::Binding`].
@@ -39,4 +42,7 @@ pub(crate) struct OwnedBinding {
     /// Its target is an auto-delete exchange, so the namespace counts it.
     #[prost(bool, tag = "3")]
     pub cascades: bool,
+    /// What it counts against the byte quota; 0 if it was created before version 6.
+    #[prost(uint64, tag = "4")]
+    pub charged_bytes: u64,
 }

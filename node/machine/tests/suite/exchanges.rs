@@ -3,8 +3,8 @@
 use prost::Message as _;
 use quorate_machine::command::{
     Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
-    ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, QueueOptions, QueueSettings,
-    RemoveExchange, RemoveQueue, RenewQueue, Role, Tick, Tolerance, Transact,
+    ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, PutNamespace, QueueOptions,
+    QueueSettings, Quotas, RemoveExchange, RemoveQueue, RenewQueue, Role, Tick, Tolerance, Transact,
 };
 use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, TRANSACTION_REACH_MAX};
 use quorate_machine::message::{Header, Message};
@@ -179,6 +179,19 @@ fn the_work_on_many_bindings_is_bounded() {
         assert_eq!(bounded(world, remove_exchange("x")), Ok(Reply::ExchangeRemoved { is_gone }));
         check::check(&world.store).expect("the state is sound");
     }
+}
+
+#[test]
+fn exchanges_and_bindings_count_against_the_byte_quota() {
+    let (mut world, quotas) = (World::new(), Some(Quotas { bytes: 1000, ..Quotas::default() }));
+    let quota = Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas });
+    world.entry(vec![quota, Op::CreateQueue(queue("a")), exchange("x", Exchange::default())]);
+    let replies = world.entry((0..10).map(|key| bind("x", "a", &key.to_string())).collect());
+    assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 6);
+    assert!(matches!(world.one(exchange("y", Exchange::default())), Err(Refusal::QuotaReached { .. })));
+    world.one(bind("x", "a", "0")).expect("an existing binding costs nothing");
+    world.one(remove_exchange("x")).expect("it exists");
+    assert_eq!(read::namespace(&world.store, "default").expect("it exists").bytes, 0);
 }
 
 #[test]
