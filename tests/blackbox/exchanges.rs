@@ -75,7 +75,7 @@ fn dead_letter_for_a_missing_exchange_is_reported_and_survives_a_crash() {
         let metrics = cluster.nodes()[0].get("/metrics").1;
         metrics
             .lines()
-            .any(|line| line.starts_with("quorate_queue_pending_copies{") && line.ends_with(" 1"))
+            .any(|line| line.starts_with("quorate_queue_pending_copies{") && line.ends_with(" 1.0"))
             .then_some(())
     });
     cluster.kill(0);

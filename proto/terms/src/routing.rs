@@ -14,7 +14,7 @@ pub const AMQP_DURABLE_LABEL: &str = "amqp.durable";
 /// Precedes the name of a label that came from an AMQP policy.
 pub const AMQP_POLICY_PREFIX: &str = "amqp.policy.";
 
-/// Whether a queue with these labels drops a dead letter that matches no binding, as RabbitMQ does by default.
+/// Whether a queue with these labels drops a dead letter that matches no binding, as RabbitMQ does.
 /// That applies only to AMQP queues whose `x-dead-letter-strategy` is absent or `at-most-once`.
 pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
     let (mut is_amqp, mut keeps) = (false, false);

@@ -1,6 +1,6 @@
 //! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in order and
-//! within its work budget. A copy that cannot be stored now moves to an [outbox](crate::outbox). Events beyond
-//! the budget stay in the state, and later entries handle them before anything newer.
+//! within its work budget. A copy that cannot be stored now moves to an [outbox](crate::outbox). Events
+//! beyond the budget stay in the state, and later entries handle them before anything newer.
 
 use std::collections::VecDeque;
 

@@ -75,8 +75,8 @@ fn drain<S: Store>(
     Ok(blocked)
 }
 
-/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A deleted
-/// user never returns, so its copies would wait forever without a successor.
+/// Whether the source has discarded the copies, by a purge or deletion, and who owns their rule now. A
+/// deleted user never returns, so its copies would wait forever without a successor.
 fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Owner>), StoreError> {
     let Some(queue) = tx.find_queue(of.source())? else { return Ok((true, None)) };
     let is_purged = queue.purges != of.purges;
