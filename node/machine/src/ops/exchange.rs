@@ -101,7 +101,8 @@ fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Resul
         return Ok(0);
     }
     let (bytes, counts) = (TOPOLOGY_OVERHEAD_BYTES + encoded as u64, tx.namespace(namespace)?);
-    quotas::check_bytes(counts, bytes)?;
+    // Messages may be waiting for this binding, so they must not be able to keep it out.
+    quotas::check("bytes", counts.topology_bytes + bytes, counts.quotas().bytes)?;
     counts.topology_bytes += bytes;
     Ok(bytes)
 }

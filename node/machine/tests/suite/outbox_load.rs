@@ -109,6 +109,21 @@ fn pending_copies_count_against_the_byte_quota_but_do_not_block_themselves() {
 }
 
 #[test]
+fn full_byte_quota_does_not_refuse_the_binding_that_releases_pending_copies() {
+    let world = &mut world(vec![source("jobs", expiring(), "amq.fanout"), plain("dead")]);
+    world.publish(&[&"x".repeat(1000)[..]; 4]);
+    settle(world);
+    let bytes = read::namespace(&world.store, "default").expect("it exists").bytes;
+    let quotas = Some(Quotas { bytes, ..Quotas::default() });
+    world
+        .one(Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas }))
+        .expect("a quota");
+    world.one(bind("amq.fanout", "dead", "")).expect("the binding is accepted");
+    settle(world);
+    assert!(stat(world, "dead").length > 0);
+}
+
+#[test]
 fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
     for (queues, bytes) in [(40, 2 << 20), (600, 10)] {
         let names: Vec<String> = (0..queues).map(|number| format!("q{number}")).collect();
