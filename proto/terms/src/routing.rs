@@ -14,6 +14,9 @@ pub const AMQP_DURABLE_LABEL: &str = "amqp.durable";
 /// Precedes the name of a label that came from an AMQP policy.
 pub const AMQP_POLICY_PREFIX: &str = "amqp.policy.";
 
+/// The label that says whether a queue keeps unroutable dead letters.
+pub const STRATEGY_LABEL: &str = "x-dead-letter-strategy";
+
 /// Whether a queue with these labels drops a dead letter that matches no binding, as RabbitMQ does.
 /// That applies only to AMQP queues whose `x-dead-letter-strategy` is absent or `at-most-once`.
 pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
@@ -21,7 +24,7 @@ pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> 
     for (name, value) in labels {
         is_amqp |= name == AMQP_DURABLE_LABEL;
         let name = name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name);
-        keeps |= name == "x-dead-letter-strategy" && value != "at-most-once";
+        keeps |= name == STRATEGY_LABEL && value != "at-most-once";
     }
     is_amqp && !keeps
 }

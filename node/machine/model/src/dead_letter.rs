@@ -1,7 +1,7 @@
 //! Dead-letter exchanges.
 
 use quorate_machine::command::DeadLetter;
-use quorate_machine::limits::DEATH_RECORDS_MAX;
+use quorate_machine::limits::{DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
@@ -69,7 +69,10 @@ impl Naive {
         if deaths.len() > DEATH_RECORDS_MAX {
             return Err("it came through too many queues");
         }
-        let keys = to.routing_key.clone().map_or(keys, |key| vec![key]);
+        let mut keys = to.routing_key.clone().map_or(keys, |key| vec![key]);
+        for key in keys.iter_mut().filter(|_| self.has_outboxes) {
+            key.truncate(key.floor_char_boundary(ROUTING_KEY_BYTES_MAX));
+        }
         for (name, values) in [(EXCHANGE, vec![to.exchange.clone()]), (KEY, keys), (DEATH, deaths)] {
             copy.headers
                 .extend(values.into_iter().map(|value| Header { name: name.into(), value: value.into() }));
@@ -148,10 +151,7 @@ impl Naive {
     /// Only an AMQP queue without `at-least-once` does, and only if the exchange exists and has no binding.
     fn drops_unroutable(&mut self, one: &Unsent, to: &DeadLetter, copy: &Message) -> bool {
         let Some(source) = self.queues.values().find(|queue| queue.id == one.from.0) else { return false };
-        let labels = &source.declared.options.labels;
-        let is_amqp = labels.iter().any(|label| label.name == "amqp.durable");
-        let mut strategies = labels.iter().filter(|label| label.name.ends_with("x-dead-letter-strategy"));
-        let is_lossy = is_amqp && strategies.all(|label| label.value == "at-most-once");
+        let is_lossy = source.declared.is_at_most_once();
         let namespace = parts(&one.to).0;
         let exists = to.exchange.is_empty()
             || self.topology(namespace).is_ok_and(|all| all.exchanges.contains_key(&to.exchange));

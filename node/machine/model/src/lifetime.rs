@@ -1,6 +1,6 @@
 //! Queue options, the lifetime of queues, and consumer roles.
 
-use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role};
+use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, Label, QueueOptions, RemoveQueue, Role};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{At, Consumer, Naive};
@@ -17,6 +17,16 @@ pub struct Declared {
     pub expires_at_ms: Option<u64>,
 }
 
+impl Declared {
+    /// Whether it is an AMQP queue that may drop unroutable dead letters.
+    pub(crate) fn is_at_most_once(&self) -> bool {
+        let labels = &self.options.labels;
+        let mut strategies = labels.iter().filter(|label| label.name.ends_with("x-dead-letter-strategy"));
+        labels.iter().any(|label| label.name == "amqp.durable")
+            && strategies.all(|label| label.value == "at-most-once")
+    }
+}
+
 impl Naive {
     pub(crate) fn declare_queue(&mut self, DeclareQueue { create, options }: &DeclareQueue) -> Outcome {
         if self.queue(&create.namespace, &create.name).is_err() {
@@ -31,6 +41,16 @@ impl Naive {
         let is_same = options.dead_letter.is_some() && options.dead_letter == declared.options.dead_letter;
         if self.has_outboxes && is_same && self.owner != 0 && declared.owners != [0] {
             self.queue(&create.namespace, &create.name)?.declared.owners = self.with_owners(&declared.owners);
+        }
+        let strategy = Label { name: "x-dead-letter-strategy".into(), value: "at-least-once".into() };
+        let asks = options
+            .labels
+            .iter()
+            .any(|one| one.name.ends_with(&strategy.name) && one.value == strategy.value);
+        if self.has_outboxes && is_same && asks && declared.is_at_most_once() {
+            let labels = &mut self.queue(&create.namespace, &create.name)?.declared.options.labels;
+            labels.retain(|label| label.name != strategy.name);
+            labels.push(strategy);
         }
         self.renew(&create.namespace, &create.name)
     }

@@ -11,7 +11,7 @@ use crate::command::{DeadLetter, ForwardOn};
 use crate::error::Stop;
 use crate::exchanges::options::{self, Adapter};
 use crate::exchanges::walk::Walk;
-use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, LONG_ROW_BYTES};
+use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, LONG_ROW_BYTES, ROUTING_KEY_BYTES_MAX};
 use crate::message::{Header, Message, attributes};
 use crate::names::Name;
 use crate::outbox;
@@ -150,7 +150,17 @@ fn prepare<S: Store>(
     if deaths.len() > DEATH_RECORDS_MAX {
         return Err("it came through too many queues");
     }
-    Ok((copy(message, to, routing_key, &deaths), visited))
+    let mut copy = copy(message, to, routing_key, &deaths);
+    // Exchanges refuse longer keys, so such a copy would block its outbox whatever is bound.
+    for header in
+        copy.headers.iter_mut().filter(|header| tx.version >= OUTBOXES && header.name == ROUTING_KEY_HEADER)
+    {
+        let key = String::from_utf8_lossy(&header.value);
+        if key.len() > ROUTING_KEY_BYTES_MAX {
+            header.value = key[..key.floor_char_boundary(ROUTING_KEY_BYTES_MAX)].to_owned().into();
+        }
+    }
+    Ok((copy, visited))
 }
 
 /// The queues in which the message died since a consumer last rejected it. A return to one would never end.

@@ -1,10 +1,11 @@
 //! Declares queues with options, and deletes those whose lifetime is over.
 
 use bytes::Bytes;
+use quorate_terms::routing::{STRATEGY_LABEL, is_at_most_once};
 
 use super::create_queue::create_queue;
 use super::delete_queue::delete;
-use crate::command::{DeclareQueue, QueueOptions, RenewQueue};
+use crate::command::{DeclareQueue, Label, QueueOptions, RenewQueue};
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
 use crate::names::Name;
@@ -35,24 +36,32 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
             }
             id
         }
-        Ok(id) if tx.version >= OUTBOXES => add_owner(tx, id, command).map(|()| id)?,
+        Ok(id) if tx.version >= OUTBOXES => redeclare(tx, id, command).map(|()| id)?,
         found => found?,
     };
     used(tx, id, false)?;
     Ok(Reply::Done)
 }
 
-/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners.
-fn add_owner<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), StoreError> {
-    let Some(row) = options::of(tx, id)? else { return Ok(()) };
-    let is_same = row.options.dead_letter.is_some() && row.options.dead_letter == command.options.dead_letter;
-    if !is_same || row.owner.is_none() {
+/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners, and can
+/// switch it to `at-least-once`.
+fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), StoreError> {
+    let Some(mut row) = options::of(tx, id)? else { return Ok(()) };
+    if row.options.dead_letter.is_none() || row.options.dead_letter != command.options.dead_letter {
         return Ok(());
     }
-    match owner::joined(tx, &command.create.namespace, row.owner.as_ref())? {
-        None => Ok(()),
-        owner => tx.put_message(&key::options(id), &Options { owner, ..row }),
+    if row.owner.is_some() {
+        row.owner = owner::joined(tx, &command.create.namespace, row.owner.as_ref())?.or(row.owner);
     }
+    let labels = &mut row.options.labels;
+    let asks = |label: &Label| label.name.ends_with(STRATEGY_LABEL) && label.value == "at-least-once";
+    if command.options.labels.iter().any(asks)
+        && is_at_most_once(labels.iter().map(|label| (&*label.name, &*label.value)))
+    {
+        labels.retain(|label| label.name != STRATEGY_LABEL);
+        labels.push(Label { name: STRATEGY_LABEL.into(), value: "at-least-once".into() });
+    }
+    tx.put_message(&key::options(id), &row)
 }
 
 pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {

@@ -5,11 +5,11 @@ use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
     Batch, Caller, Command, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Forward,
-    Grant, Label, OnFull, Op, Permission, Purge, PutUser, QueueOptions, QueueSettings, Tick, UpdateQueue,
-    UpdateSub, User,
+    Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions, QueueSettings, Tick,
+    UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::limits::OUTBOX_RETRY_MS_MAX;
-use quorate_machine::message::Message;
+use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Stat, Warning};
 use quorate_machine::store::Read as _;
 use quorate_machine::tables::{Blocked, Table};
@@ -287,4 +287,26 @@ fn owner_of_a_rule_with_another_target_does_not_release_blocked_copies() {
     both.wait();
     assert_eq!([both.bodies("dead"), both.bodies("other")], ["", "b"]);
     assert_eq!(both.counts(), [1, 1, 0]);
+}
+
+#[test]
+fn redeclaring_with_at_least_once_keeps_unroutable_dead_letters_from_then_on() {
+    let strategies: [&[_]; 3] = [&[AMQP], &[AMQP, ("x-dead-letter-strategy", "at-least-once")], &[AMQP]];
+    let mut both = Both::with(strategies.map(|labels| declare("jobs", "amq.direct", labels)));
+    both.publish("ab");
+    assert_eq!(both.counts(), [1, 0, 0]);
+}
+
+#[test]
+fn dead_letter_with_an_oversized_routing_key_does_not_block_later_ones() {
+    let dead_letter = Some(DeadLetter { exchange: "amq.fanout".into(), routing_key: None });
+    let options = QueueOptions { dead_letter, ..QueueOptions::default() };
+    let jobs = Op::DeclareQueue(DeclareQueue { create: limited("jobs", 1, OnFull::DropOldest), options });
+    let mut both = Both::with([target("dead", 9), bind("amq.fanout", "dead", ""), jobs]);
+    let headers = vec![Header { name: "quorate-routing-key".into(), value: "é".repeat(200).into() }];
+    let (lengths, messages) =
+        Publish::pack(&[Message { headers, body: "a".into(), ..Message::default() }.encode_to_vec()]);
+    both.run(Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() }));
+    both.publish("bc");
+    assert_eq!(both.bodies("dead"), "ab");
 }

@@ -7,6 +7,7 @@ use quorate_client::{
 };
 use quorate_terms::limits::{DEATHS_MAX, QUEUE_NAME_BYTES_MAX, TTL_MS_MAX};
 use quorate_terms::names::is_queue_name;
+use quorate_terms::routing::{STRATEGY_LABEL, is_at_most_once};
 
 use super::arguments::{Argument, Arguments};
 use super::policy::Target;
@@ -16,7 +17,6 @@ use crate::limits::{CONSUMER_TIMEOUT, EXCLUSIVE_EXPIRY};
 
 /// Names the connection that has an exclusive queue.
 pub(crate) const OWNER_LABEL: &str = "amqp.exclusive";
-const STRATEGY: &str = "x-dead-letter-strategy";
 /// These choose among RabbitMQ's ways to store and replicate. Every queue is on the disks of all nodes.
 const STORAGE_HINTS: [&str; 11] = [
     "x-queue-type",
@@ -134,7 +134,7 @@ pub(super) fn settings<'a>(
             "x-dead-letter-exchange" => exchange = Some(one.value.to_owned()),
             "x-dead-letter-routing-key" => key = Some(one),
             // The state machine reads it from the queue's labels.
-            STRATEGY => {}
+            STRATEGY_LABEL => {}
             "x-delivery-limit" => {
                 sub.max_attempts = u32::try_from(one.number(-1, i32::MAX)?).ok().map(|limit| limit + 1)
             }
@@ -250,8 +250,15 @@ impl QueueSpec {
         } else if let Some(queue) = current.as_ref().filter(|queue| queue.options.dead_letter.is_some()) {
             self.compare(vhost, &queue.options)?;
             // This makes the user an owner of the dead-letter exchange. A consumer that lacks the grants for
-            // that, or meets a full disk, must still be able to start.
-            drop(topology.declare_queue(&self.name, new, options).await);
+            // that, or meets a full disk, may still start, unless it asks for a stronger guarantee.
+            let drops = |of: &QueueOptions| {
+                is_at_most_once(of.labels.iter().map(|(name, value)| (&**name, &**value)))
+            };
+            let must_succeed = drops(&queue.options) && !drops(&options);
+            let declared = topology.declare_queue(&self.name, new, options).await;
+            if must_succeed {
+                vhost.check(declared)?;
+            }
         }
         current.iter().try_for_each(|queue| self.compare(vhost, &queue.options))?;
         Ok(current)
@@ -268,7 +275,7 @@ impl QueueSpec {
         let mut names = labels
             .keys()
             .chain(self.arguments.0.keys())
-            .filter(|name| name.starts_with("x-") && !is_storage_hint(name) && *name != STRATEGY);
+            .filter(|name| name.starts_with("x-") && !is_storage_hint(name) && *name != STRATEGY_LABEL);
         names.try_for_each(|name| {
             equivalent(of, name, self.arguments.get(name), labels.get(name).map(String::as_str))
         })
