@@ -14,7 +14,7 @@ lint() {
     "$bin/ruff" check --config "$root/client/python/pyproject.toml" .
     "$bin/ruff" format --config "$root/client/python/pyproject.toml" --check .
     PYTHONPATH='' MYPYPATH=.. "$bin/mypy" --strict --follow-imports silent \
-        --untyped-calls-exclude conformance --untyped-calls-exclude pika harness conftest.py
+        --untyped-calls-exclude conformance --untyped-calls-exclude pika harness differential conftest.py
 }
 
 prepare() {
@@ -49,8 +49,13 @@ suite)
     ./prepare.sh
     isolated "$bin/python" -m harness.suites "${@:2}"
     ;;
+differential)
+    prepare
+    ./prepare.sh rabbitmq
+    isolated "$bin/python" -m differential "${@:2}"
+    ;;
 *)
-    echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...]" >&2
+    echo "usage: $0 lint | test|full [PYTEST ARGUMENTS...] | suite NAME [ARGUMENTS...] | differential SEEDS [OPTIONS...]" >&2
     exit 2
     ;;
 esac

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Puts the third-party clients and suites of the full tier in target/amqp.
+# Puts RabbitMQ and the third-party clients and suites of the full tier in target/amqp.
+# With the argument `rabbitmq`, it stops after RabbitMQ.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -49,6 +50,8 @@ conda_packages() {
 mkdir -p "$work"
 exec 9>"$work/lock" # checks may run at the same time
 flock 9
+cached rabbitmq conda_packages rabbitmq-server=4.2.5
+if [[ ${1:-} == rabbitmq ]]; then exit; fi
 cached suites venv --requirement "$here/requirements.txt"
 cached sources sources
 cached debian debian_packages "${debian[@]}"

@@ -1,0 +1,80 @@
+"""Finds and names the differences between two traces."""
+
+import re
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from .programs import Program, Step, Table
+from .runner import Trace
+
+END = Step("end", {})
+MESSAGES = ("return", "get", "delivery", "content")
+# Causes come before their effects.
+ASPECTS = ("failure", "reply", "confirm", *MESSAGES, "cancel", "purged", "deleted", "ready", "consumers")
+# Both brokers still hold the same messages after these differ, so the comparison can go on.
+HARMLESS = ("purged", "deleted", "consumers")
+
+
+class Difference(NamedTuple):
+    kind: str
+    at: int
+    step: Step
+    expected: Table
+    found: Table
+
+
+def differences(program: Program, expected: Trace, found: Trace) -> list[Difference]:
+    """The first difference of each kind, up to the step at which the brokers' states part."""
+    first: dict[str, Difference] = {}
+    for at, (step, left, right) in enumerate(zip([*program, END], expected, found, strict=False)):
+        for kind, parted in kinds(step, left, right):
+            kind += " (quorum)" if concerns_quorum_queue(program, step, left, right) else ""
+            first.setdefault(kind, Difference(kind, at, step, left, right))
+            if parted:
+                return list(first.values())
+    return list(first.values())
+
+
+def concerns_quorum_queue(program: Program, step: Step, expected: Table, found: Table) -> bool:
+    """RabbitMQ's two queue types differ enough to deserve separate examples."""
+    declared = [it.fields for it in program if it.action == "queue"]
+    quorum = {it["queue"] for it in declared if it.get("arguments", {}).get("x-queue-type") == "quorum"}
+    places = [name for name in expected.keys() | found.keys() if expected.get(name) != found.get(name)]
+    places += [step.fields.get(name, "") for name in ("queue", "channel", "key")]
+    return not quorum.isdisjoint(re.findall(r"@\w+", " ".join(places)))
+
+
+def kinds(step: Step, expected: Table, found: Table) -> Iterator[tuple[str, bool]]:
+    for name in sorted(expected.keys() | found.keys(), key=lambda it: (ASPECTS.index(it.split()[0]), it)):
+        aspect = name.split()[0]
+        left: Any = expected.get(name, [])
+        right: Any = found.get(name, [])
+        if left == right:
+            continue
+        if aspect in ("failure", "reply", "confirm"):
+            yield f"{step.action}: {aspect} {outcome(right)} instead of {outcome(left)}", True
+        elif aspect in MESSAGES:
+            yield from message_kinds(f"{step.action}: {aspect}", left, right)
+        elif aspect in HARMLESS:
+            yield f"count of {aspect}", False
+        else:
+            yield f"{step.action}: {aspect}", True
+
+
+def outcome(events: list[Any]) -> str:
+    return " ".join(map(str, events)) or "none"
+
+
+def message_kinds(place: str, expected: list[Table], found: list[Table]) -> Iterator[tuple[str, bool]]:
+    left, right = ([message["body"] for message in side] for side in (expected, found))
+    if left == right:
+        for one, other in zip(expected, found, strict=True):
+            for name in sorted(one.keys() | other.keys()):
+                if one.get(name) != other.get(name):
+                    how = "extra" if name not in one else "missing" if name not in other else "different"
+                    yield f"message: {how} {name}", False
+    elif sorted(left) == sorted(right):
+        yield f"{place} in another order", True
+    else:
+        how = "fewer" if len(right) < len(left) else "more" if len(right) > len(left) else "other"
+        yield f"{place} of {how} messages", True
