@@ -3,7 +3,7 @@
 import json
 import re
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from .base import Driver, Refused
@@ -66,10 +66,6 @@ class Http(Driver):
                 status, _ = await (await self.start("GET", f"kv/{key}?version=0&wait_ms=60000"))()
 
         self.hold(poll())
-
-    async def route(self, exchange: str, headers: Mapping[str, str], body: bytes, count: int) -> None:
-        message = {"body": body.decode(), "headers": {"quorate-exchange": exchange, **headers}}
-        await self.post("transact", {"publish": [{"queue": "$exchanges", "message": message}] * count})
 
 
 class Http1(Http):

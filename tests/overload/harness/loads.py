@@ -163,9 +163,9 @@ async def beyond_quota(scene: Scene, method: str) -> None:
     await scene.neighbour_works()
 
 
-async def costly_routing(scene: Scene) -> None:
+async def costly_routing(scene: Scene, batch: int = 30) -> None:
     """Each message is compared with 30 headers of 960 bindings, and matches only its publisher's own."""
-    queues, count = names(32), 30
+    queues = names(32)
     await scene.create([*queues, "unmatched"])
     own = [Binding(target=queue, headers=[HeaderRule(name="to", value=queue)]) for queue in queues]
     rules = ([HeaderRule(name=f"attribute-{n:02}", value=f"v{nth}") for n in range(30)] for nth in range(960))
@@ -173,13 +173,15 @@ async def costly_routing(scene: Scene) -> None:
     await topology.declare(scene, "rules", EXCHANGE_KIND_HEADERS, own + costly)
     headers = {f"attribute-{n:02}": "other" for n in range(50)}
 
-    async def send(client: Driver, queue: str) -> None:
+    async def send(client: Driver, queue: str, count: int) -> None:
         await client.route("rules", headers | {"to": queue}, b"x", count)
         scene.confirmed[queue] += count
 
     clients = [await scene.connect() for _ in queues]
-    await scene.neighbour_works_during([scene.spawn(send(*it)) for it in zip(clients, queues, strict=True)])
-    # The node may refuse a costly batch, but one message shows that the load reached the bindings.
-    async with scene.visit() as client:
-        await asyncio.wait_for(client.route("rules", headers | {"to": queues[0]}, b"x", 1), PATIENCE)
-        scene.confirmed[queues[0]] += 1
+    # The node may refuse a costly batch, but one message must get through.
+    await send(clients[0], queues[0], 1)
+    tasks = [scene.spawn(send(*pair, batch)) for pair in zip(clients, queues, strict=True)]
+    # An unoptimised node needs minutes for all of them, so the load ends after a few rounds.
+    await asyncio.wait(tasks, timeout=1)
+    for _ in range(3):
+        await scene.neighbour_works()
