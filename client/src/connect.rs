@@ -79,6 +79,11 @@ pub trait Connector: Send + Sync + 'static {
     /// # Errors
     /// Any connection error. The client tries other endpoints and retries this one later.
     fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<BoxedIo>>;
+
+    /// Whether connections stay within the process. Those get small flow-control windows, which saves memory.
+    fn is_in_process(&self) -> bool {
+        false
+    }
 }
 
 /// Plain TCP with Nagle's algorithm disabled.
@@ -151,11 +156,12 @@ pub(crate) fn channel(
     connector: &Arc<dyn Connector>,
     headers: &Headers,
 ) -> Result<Channel, Error> {
+    let divisor = if connector.is_in_process() { 8 } else { 1 };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Error::Config(format!("invalid endpoint {address}: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES / divisor)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES / divisor)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::v1;
+use quorate_terms::limits::TRANSACTION_PARTS_MAX;
+use quorate_terms::names::is_reserved_key;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -133,6 +135,31 @@ impl Kv {
         };
         let response = self.calls.read(request).await?;
         Ok((response.entries.into_iter().map(entry).collect(), response.more))
+    }
+
+    /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys go in batches,
+    /// and one that is written meanwhile may stay or go. Schedules and AMQP policies stay.
+    ///
+    /// # Errors
+    /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the call.
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
+        let (mut deleted, mut after) = (0, String::new());
+        loop {
+            let (mut entries, more) = self.list(prefix, &after).await?;
+            after = entries.last().map_or(after, |last| last.key.clone());
+            entries.retain(|entry| !is_reserved_key(&entry.key));
+            let batches = entries.chunks(TRANSACTION_PARTS_MAX).map(|batch| {
+                let delete =
+                    |one: &KvEntry| v1::Put { key: one.key.clone(), delete: true, ..Default::default() };
+                let (namespace, put) = (self.calls.namespace(), batch.iter().map(delete).collect());
+                self.calls.change(v1::TransactRequest { namespace, put, ..Default::default() })
+            });
+            futures::future::try_join_all(batches).await?;
+            deleted += entries.len() as u64;
+            if !more {
+                return Ok(deleted);
+            }
+        }
     }
 
     /// Waits up to `at_most` for the key's entry to satisfy `wanted`; `None` represents an absent key. On

@@ -110,13 +110,15 @@ pub use codec::{Codec, Json, Protobuf, Raw};
 #[expect(deprecated, reason = "they stay for the programs that use them")]
 pub use compat::{Order, State, StateEntry, wire};
 pub use connect::{BoxedIo, Connector, Io, TcpConnector};
-pub use consumer::{Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable};
+pub use consumer::{
+    BufferLimit, Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable,
+};
 pub use copying::{Copied, Copying};
 pub use error::{Details, EndpointAnswer, Error, Reason, Refusal, Unmet};
 pub use kv::{Kv, KvEntry, Snapshot};
 pub use message::{Message, Meta};
 pub use moving::Moving;
-pub use namespaces::{Namespace, Namespaces, Quotas};
+pub use namespaces::{KeyUsage, Namespace, Namespaces, Occupation, Quotas};
 pub use producer::{Pending, Producer, ProducerBuilder, Receipt};
 pub use queue::{Queue, RawQueue};
 pub use queues::{Peek, Queues, Which};
@@ -130,7 +132,9 @@ pub use settings::{
 };
 pub use subscriptions::Subscriptions;
 pub use tls::Tls;
-pub use topology::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, Topology};
+pub use topology::{
+    Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit, Topology,
+};
 pub use trace::{ScopeTracer, TRACEPARENT, TRACESTATE, TraceContext, Tracer};
 pub use transaction::{Committed, Placed, Skipped, Tolerance, Transaction};
 pub use users::{Grant, NewUser, Permission, Proof, Resource, Token, User, Users};

@@ -1,6 +1,7 @@
 //! Namespace administration and quotas.
 
 use quorate_proto::v1;
+use quorate_proto::v1::namespaces_client::NamespacesClient;
 
 use crate::calls::Caller;
 use crate::error::Error;
@@ -26,7 +27,7 @@ pub struct Quotas {
     pub bytes: u64,
     /// Publish rate limit, in messages per second. Faster producers are throttled.
     pub messages_per_second: u64,
-    /// Maximum number of connections with an open producer or consumer.
+    /// Maximum number of connections with an open producer, consumer, follower or key watch.
     pub connections: u64,
 }
 
@@ -61,6 +62,32 @@ pub struct Namespace {
     pub keys: u64,
     /// Stored bytes, including deleted queues until they are garbage-collected.
     pub bytes: u64,
+}
+
+/// How many keys a namespace has, and its quotas on them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyUsage {
+    /// Number of keys in the KV store.
+    pub keys: u64,
+    /// The quota on them; 0 means the default of 1,000,000.
+    pub keys_max: u64,
+    /// Number of remembered idempotency keys.
+    pub idempotency_keys: u64,
+    /// The quota on them; 0 means the default of 100,000,000.
+    pub idempotency_keys_max: u64,
+}
+
+/// A place among the connections of a namespace, until it is dropped. See [`Namespaces::occupy`].
+pub struct Occupation {
+    stream: tonic::Streaming<v1::Occupied>,
+}
+
+impl Occupation {
+    /// Returns when the place is lost, because the user or the leader has changed.
+    pub async fn lost(mut self) {
+        while let Ok(Some(_)) = self.stream.message().await {}
+    }
 }
 
 /// Manages namespaces. To select the namespace that a client uses, see [`crate::ClientBuilder::namespace`].
@@ -107,6 +134,55 @@ impl Namespaces {
         Ok(self.calls.change(request).await?.revision)
     }
 
+    /// Returns a namespace's keys and its quotas on them.
+    ///
+    /// # Errors
+    /// Same as [`Namespaces::show`].
+    pub async fn key_usage(&self, name: &str) -> Result<KeyUsage, Error> {
+        let v1::Namespace { keys, idempotency_keys, quotas, .. } = self.wire(name).await?;
+        let quotas = quotas.unwrap_or_default();
+        Ok(KeyUsage {
+            keys,
+            keys_max: quotas.keys(),
+            idempotency_keys,
+            idempotency_keys_max: quotas.idempotency_keys(),
+        })
+    }
+
+    /// Sets the quotas on keys and on idempotency keys. `None` keeps one, and 0 restores its default.
+    /// [`Namespaces::update`] keeps both. Needs format version 6.
+    ///
+    /// # Errors
+    /// Same as [`Namespaces::update`].
+    pub async fn set_key_quotas(
+        &self,
+        name: &str,
+        keys: Option<u64>,
+        idempotency_keys: Option<u64>,
+    ) -> Result<(), Error> {
+        let v1::Namespace { name, revision, quotas, .. } = self.wire(name).await?;
+        let Some(old) = quotas.filter(|quotas| quotas.keys.is_some()) else {
+            return Err(Error::Protocol("this server has no quotas on keys; upgrade it".into()));
+        };
+        let quotas = Some(v1::Quotas { keys, idempotency_keys, ..old });
+        self.calls.change(v1::UpdateNamespaceRequest { name, quotas, revision }).await.map(drop)
+    }
+
+    /// Counts this client's connection against the quotas of a namespace and of its user, even while it has
+    /// no consumer. A gateway does that for each of its own clients.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `QUOTA_REACHED`, `UNAUTHENTICATED` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`]; [`Error::OutOfTime`] while the user is at its limit.
+    pub async fn occupy(&self, name: &str) -> Result<Occupation, Error> {
+        let ask = |channel| {
+            let request = v1::OccupyRequest { namespace: name.to_owned() };
+            async move { Ok(NamespacesClient::new(channel).occupy(request).await?.into_inner()) }
+        };
+        let opened = self.calls.router.call(self.calls.deadline(), ask).await;
+        Ok(Occupation { stream: opened.map_err(|failed| failed.error)?.value })
+    }
+
     /// Deletes a namespace that has no queues and no keys. `default` cannot be deleted.
     ///
     /// # Errors
@@ -138,19 +214,41 @@ impl Namespaces {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE` or `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<Namespace, Error> {
+        self.wire(name).await.map(namespace_in)
+    }
+
+    async fn wire(&self, name: &str) -> Result<v1::Namespace, Error> {
         let shown = self.calls.read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
-        Ok(namespace_in(shown.namespace.unwrap_or_default()))
+        Ok(shown.namespace.unwrap_or_default())
     }
 }
 
 fn to_wire(quotas: Quotas) -> v1::Quotas {
     let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = quotas;
-    v1::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections }
+    v1::Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..Default::default()
+    }
 }
 
 fn namespace_in(found: v1::Namespace) -> Namespace {
-    let v1::Namespace { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes } =
-        found;
+    let v1::Namespace {
+        name,
+        revision,
+        quotas,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        bytes,
+        ..
+    } = found;
     let quotas = quotas.unwrap_or_default();
     let quotas = Quotas {
         queues: quotas.queues,

@@ -33,6 +33,10 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 const HEDGE: Duration = Duration::from_millis(250);
 /// How long a node may take to say who the members are.
 const ASK: Duration = Duration::from_millis(500);
+/// How long a leader may take to answer on a connection that may just be congested.
+const ASK_CONGESTED: Duration = Duration::from_secs(2);
+/// For so long, one idle stream's check of the leader stands for all streams on its connection.
+const CHECKED_FOR: Duration = Duration::from_millis(1500);
 /// Redirects that are followed without a pause before the client assumes an election.
 const HOPS_MAX: u32 = 2;
 
@@ -54,6 +58,8 @@ struct Known {
     next: usize,
     /// The leader that was asked for the members.
     members_from: Option<Address>,
+    /// The channel on which the leader last passed a check, and when.
+    checked: Option<(Link, Instant)>,
 }
 
 /// A channel, and when it was made.
@@ -113,6 +119,7 @@ impl Router {
             leader: None,
             next: 0,
             members_from: None,
+            checked: None,
         };
         let headers = Headers { credentials, redirects: Redirects::default() };
         Self { connector, headers, random, known: Mutex::new(known) }
@@ -310,8 +317,10 @@ impl Router {
 
     /// Whether a leader answers on a new channel only.
     async fn is_behind_another_connection(&self, current: &Leader) -> bool {
-        if let Some(is_same) = self.answers(current).await {
-            return !is_same;
+        if let Ok((channel, made)) = self.channel(&current.address)
+            && members_within(ASK_CONGESTED, channel).await.is_some()
+        {
+            return made != current.channel_made;
         }
         self.connect_anew(&current.address) && self.answers(current).await.is_some()
     }
@@ -334,7 +343,21 @@ impl Router {
     /// As [`Router::moved_from`], for a stream on which nothing is due: a `current` that still answers is
     /// kept, whatever others may believe.
     pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        self.answers(current).await != Some(true) && self.moved_from(current).await
+        let link = (current.address.clone(), current.channel_made);
+        if self
+            .known
+            .lock()
+            .checked
+            .as_ref()
+            .is_some_and(|(on, at)| *on == link && at.elapsed() < CHECKED_FOR)
+        {
+            return false;
+        }
+        if self.answers(current).await != Some(true) {
+            return self.moved_from(current).await;
+        }
+        self.known.lock().checked = Some((link, Instant::now()));
+        false
     }
 
     /// The error for a search that came to nothing since `started`.
@@ -458,8 +481,12 @@ fn answer_of<T>(result: Result<Result<T, Status>, Elapsed>) -> Result<T, Verdict
 }
 
 async fn members(channel: Channel) -> Option<v1::MembersResponse> {
+    members_within(ASK, channel).await
+}
+
+async fn members_within(patience: Duration, channel: Channel) -> Option<v1::MembersResponse> {
     let mut client = ClusterClient::new(channel);
-    let answer = timeout(ASK, client.members(v1::MembersRequest {})).await.ok()?;
+    let answer = timeout(patience, client.members(v1::MembersRequest {})).await.ok()?;
     answer.ok().map(tonic::Response::into_inner)
 }
 

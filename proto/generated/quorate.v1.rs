@@ -760,6 +760,14 @@ pub struct Attach {
     /// Attach the session again to change it.
     #[prost(enumeration = "ConsumerRole", tag = "9")]
     pub role: i32,
+    /// The consumer gets messages only while none of a higher priority has credit
+    /// left. Ignored before format version 6.
+    #[prost(sint32, tag = "10")]
+    pub priority: i32,
+    /// What the consumer parks is discarded, unless a forward rule or a dead-letter
+    /// exchange takes it. Ignored before format version 6.
+    #[prost(bool, tag = "11")]
+    pub discards: bool,
 }
 /// Sets the session's credit (prefetch limit); 0 stops new deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7085,9 +7093,16 @@ pub struct Quotas {
     /// Publish rate limit. Excess publishes are delayed or fail with `OVERLOADED`.
     #[prost(uint64, tag = "5")]
     pub messages_per_second: u64,
-    /// Maximum connections with an open producer or consumer in the namespace.
+    /// Maximum connections with an open stream or a waiting call in the namespace.
     #[prost(uint64, tag = "6")]
     pub connections: u64,
+    /// Maximum keys in the KV store; 0 means 1,000,000. If this or the next field
+    /// is absent, an update keeps its value. Both need format version 6.
+    #[prost(uint64, optional, tag = "7")]
+    pub keys: ::core::option::Option<u64>,
+    /// Maximum remembered idempotency keys; 0 means 100,000,000.
+    #[prost(uint64, optional, tag = "8")]
+    pub idempotency_keys: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Namespace {
@@ -7112,6 +7127,9 @@ pub struct Namespace {
     /// Stored bytes, including deleted queues until they are garbage-collected.
     #[prost(uint64, tag = "9")]
     pub bytes: u64,
+    /// Number of remembered idempotency keys.
+    #[prost(uint64, tag = "10")]
+    pub idempotency_keys: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateNamespaceRequest {
@@ -7171,6 +7189,13 @@ pub struct ShowNamespaceResponse {
     #[prost(message, optional, tag = "1")]
     pub namespace: ::core::option::Option<Namespace>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OccupyRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Occupied {}
 /// Generated client implementations.
 pub mod namespaces_client {
     #![allow(
@@ -7388,6 +7413,33 @@ pub mod namespaces_client {
                 .insert(GrpcMethod::new("quorate.v1.Namespaces", "Show"));
             self.inner.unary(req, path, codec).await
         }
+        /// Counts this connection against the quotas of the namespace and the user,
+        /// for gateways. The stream has one response. It fails when the user or the
+        /// leader changes; open it again then.
+        pub async fn occupy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OccupyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Occupied>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Namespaces/Occupy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Namespaces", "Occupy"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7443,6 +7495,19 @@ pub mod namespaces_server {
             tonic::Response<super::ShowNamespaceResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Occupy method.
+        type OccupyStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Occupied, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Counts this connection against the quotas of the namespace and the user,
+        /// for gateways. The stream has one response. It fails when the user or the
+        /// leader changes; open it again then.
+        async fn occupy(
+            &self,
+            request: tonic::Request<super::OccupyRequest>,
+        ) -> std::result::Result<tonic::Response<Self::OccupyStream>, tonic::Status>;
     }
     /// Manages namespaces and their quotas. The `default` namespace always exists.
     #[derive(Debug)]
@@ -7742,6 +7807,52 @@ pub mod namespaces_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Namespaces/Occupy" => {
+                    #[allow(non_camel_case_types)]
+                    struct OccupySvc<T: Namespaces>(pub Arc<T>);
+                    impl<
+                        T: Namespaces,
+                    > tonic::server::ServerStreamingService<super::OccupyRequest>
+                    for OccupySvc<T> {
+                        type Response = super::Occupied;
+                        type ResponseStream = T::OccupyStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OccupyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Namespaces>::occupy(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OccupySvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8324,7 +8435,7 @@ pub struct Label {
     #[prost(string, tag = "2")]
     pub value: ::prost::alloc::string::String,
 }
-/// Fixed when the queue is created.
+/// Fields from 8 on need format version 6.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueueOptions {
     /// At most 32, with 4 KiB in total.
@@ -8349,6 +8460,27 @@ pub struct QueueOptions {
     /// Exchanges give a message without an id the value of this header.
     #[prost(string, optional, tag = "7")]
     pub id_header: ::core::option::Option<::prost::alloc::string::String>,
+    /// The queue's length limits apply to ready messages only.
+    #[prost(message, optional, tag = "8")]
+    pub ready_limit: ::core::option::Option<ReadyLimit>,
+    /// Of the default subscription's consumers that are not passive, only the
+    /// oldest gets messages. Fixed when the queue is created.
+    #[prost(bool, tag = "9")]
+    pub single_active: bool,
+    /// Exchanges lower priorities up to this one to 0.
+    #[prost(uint32, tag = "10")]
+    pub normal_priority: u32,
+}
+/// Makes max_length and max_bytes count only the messages that wait for a
+/// consumer, and only their bodies. A leased message is never dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadyLimit {
+    /// A max_length of 1 stands for 0, which the settings cannot express.
+    #[prost(bool, tag = "1")]
+    pub zero_length: bool,
+    /// The same for max_bytes.
+    #[prost(bool, tag = "2")]
+    pub zero_bytes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeadLetter {
@@ -8365,6 +8497,10 @@ pub struct DeclareQueueRequest {
     pub queue: ::core::option::Option<CreateQueueRequest>,
     #[prost(message, optional, tag = "2")]
     pub options: ::core::option::Option<QueueOptions>,
+    /// Replaces the options of an existing queue, and creates none. The settings
+    /// stay. Needs format version 6.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetDeclaredQueueRequest {
@@ -8422,6 +8558,10 @@ pub struct Exchange {
     pub alternate: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "6")]
     pub labels: ::prost::alloc::vec::Vec<Label>,
+    /// Messages that are published to it are delayed by their "x-delay" header, in
+    /// milliseconds. Needs format version 6.
+    #[prost(bool, tag = "7")]
+    pub delays: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeclareExchangeRequest {
@@ -8429,6 +8569,10 @@ pub struct DeclareExchangeRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub exchange: ::core::option::Option<Exchange>,
+    /// Replaces the alternate exchange and the labels of an existing exchange, and
+    /// creates none. Needs format version 6.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListExchangesRequest {
@@ -8476,6 +8620,9 @@ pub struct Binding {
     /// One matching header is enough.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
+    /// Distinguish bindings that route alike. Need format version 6.
+    #[prost(message, repeated, tag = "7")]
+    pub labels: ::prost::alloc::vec::Vec<Label>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeaderRule {
@@ -8506,6 +8653,10 @@ pub struct ListBindingsRequest {
     /// From the previous response.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: ::prost::bytes::Bytes,
+    /// Lists only the bindings that route nothing, because none of their owners
+    /// has the permissions. A page may be empty.
+    #[prost(bool, tag = "5")]
+    pub only_stopped: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListBindingsResponse {
@@ -8514,6 +8665,9 @@ pub struct ListBindingsResponse {
     /// Empty on the last page.
     #[prost(bytes = "bytes", tag = "2")]
     pub cursor: ::prost::bytes::Bytes,
+    /// As in the request. Older servers ignore it there, and leave it false.
+    #[prost(bool, tag = "3")]
+    pub only_stopped: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -47,6 +47,7 @@ fn of_cluster() -> Vec<Call> {
         ),
         ("Namespaces.Delete", Permitted, v1::DeleteNamespaceRequest { name: "none".into() }.encode_to_vec()),
         ("Namespaces.List", Users, Vec::new()),
+        ("Namespaces.Occupy", Permitted, Vec::new()),
         ("Namespaces.Show", Permitted, Vec::new()),
         (
             "Namespaces.Update",
@@ -161,7 +162,7 @@ fn of_topology() -> Vec<Call> {
         (
             "Topology.DeclareQueue",
             Permitted,
-            v1::DeclareQueueRequest { queue, options: None }.encode_to_vec(),
+            v1::DeclareQueueRequest { replace: false, queue, options: None }.encode_to_vec(),
         ),
         ("Topology.GetQueue", Permitted, named()),
         ("Topology.ListBindings", Permitted, named()),

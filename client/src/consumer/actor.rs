@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Status;
 
+use super::limit::{self, BufferLimit};
 use super::settle::{Item, Settles};
 use super::shared::Shared;
 use super::stream::{Opener, Stream};
@@ -85,6 +86,7 @@ pub(super) struct Actor {
     timeout: Duration,
     /// Whether a session that the cluster ends is started again.
     restarts: bool,
+    limit: Option<Arc<dyn BufferLimit>>,
     todo: Todo,
     backoff: Backoff,
 }
@@ -108,6 +110,7 @@ impl Actor {
         shared: Arc<Shared>,
         timeout: Duration,
         restarts: bool,
+        limit: Option<Arc<dyn BufferLimit>>,
     ) -> Self {
         let taken = Vec::with_capacity(COMMANDS_AT_ONCE);
         Self {
@@ -117,6 +120,7 @@ impl Actor {
             shared,
             timeout,
             restarts,
+            limit,
             todo: Todo::default(),
             backoff: Backoff::new(),
         }
@@ -166,12 +170,13 @@ impl Actor {
         while stream.role == self.opener.attach.role {
             self.todo.retiring.clear();
             self.todo.wake();
-            let send = self.todo.has_next();
-            let room = self.todo.is_awaited() || self.shared.has_room(self.opener.attach.credit);
+            let (send, is_awaited) = (self.todo.has_next(), self.todo.is_awaited());
+            let room = is_awaited || self.shared.has_room(self.opener.attach.credit);
             tokio::select! {
                 biased;
-                response = stream.responses.message(), if room => {
-                    heard = Instant::now();
+                response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited), if room => {
+                    // A slow link is no reason to leave a leader that answers.
+                    (heard, probe) = (Instant::now(), Fuse::terminated());
                     silence.broken();
                     if let Err(end) = self.take(&stream, response) {
                         return end;
@@ -262,6 +267,9 @@ impl Actor {
         };
         self.backoff.reset();
         match message {
+            // Nobody can take them any more, and the end of the session releases them.
+            Some(Response::Deliveries(_))
+                if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
             Some(Response::Settled(settled)) => {
                 self.todo.settles.answer(settled, &self.shared);

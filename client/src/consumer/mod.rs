@@ -6,6 +6,7 @@ mod delivery;
 mod held;
 mod lanes;
 mod lease_clock;
+mod limit;
 mod outcome;
 mod receive_error;
 mod resent;
@@ -44,6 +45,7 @@ use shared::{Place, Shared};
 pub use delivery::Delivery;
 pub(crate) use held::PendingAck;
 pub(crate) use lanes::Lanes;
+pub use limit::BufferLimit;
 pub use outcome::{FailedSettle, Outcome};
 pub use receive_error::ReceiveError;
 pub use undecodable::Undecodable;
@@ -69,6 +71,9 @@ pub struct ConsumerBuilder<T, C> {
     name: String,
     role: v1::ConsumerRole,
     restarts: bool,
+    priority: i32,
+    discards: bool,
+    limit: Option<Arc<dyn BufferLimit>>,
     of: PhantomData<fn() -> T>,
 }
 
@@ -85,6 +90,9 @@ impl<T, C> ConsumerBuilder<T, C> {
             name: String::new(),
             role: v1::ConsumerRole::Unspecified,
             restarts: true,
+            priority: 0,
+            discards: false,
+            limit: None,
             of: PhantomData,
         }
     }
@@ -146,6 +154,26 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Makes it get messages only while no consumer of a higher priority has credit left. Default 0. Ignored
+    /// before format version 6.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.priority = priority;
+        self
+    }
+
+    /// Discards what it parks, unless a forward rule or a dead-letter exchange takes the message. Ignored
+    /// before format version 6.
+    pub fn discard_parked(mut self) -> Self {
+        self.discards = true;
+        self
+    }
+
+    /// Stops reading from the server while `limit` has no room. The leases of unread messages may expire.
+    pub fn buffer_limit(mut self, limit: Arc<dyn BufferLimit>) -> Self {
+        self.limit = Some(limit);
+        self
+    }
+
     /// Attaches to the subscription.
     ///
     /// # Errors
@@ -171,6 +199,8 @@ impl<T, C> ConsumerBuilder<T, C> {
             name: self.name,
             credit_bytes: self.credit_bytes,
             role: self.role.into(),
+            priority: self.priority,
+            discards: self.discards,
         };
         let place = Place { queue: attach.queue.clone(), subscription: attach.subscription.clone() };
         let opener = stream::Opener::new(self.calls.router.clone(), attach);
@@ -184,7 +214,7 @@ impl<T, C> ConsumerBuilder<T, C> {
         )]
         let (commands, inbox) = mpsc::unbounded_channel();
         let timeout = self.calls.timeout;
-        let actor = Actor::new(opener, inbox, shared.clone(), timeout, self.restarts);
+        let actor = Actor::new(opener, inbox, shared.clone(), timeout, self.restarts, self.limit);
         let task = actor.start(stream);
         let common = Arc::new(Common { shared, commands, timeout, lease, is_by_hand: false });
         Ok(Consumer { codec: self.codec, common, task, of: PhantomData })

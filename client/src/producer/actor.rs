@@ -146,6 +146,7 @@ impl Actor {
                 biased;
                 response = stream.responses.message() => {
                     silence.broken();
+                    probe = Fuse::terminated();
                     match self.take(&stream, response) {
                         Ok(refused) => draining |= refused,
                         Err(end) => return end,

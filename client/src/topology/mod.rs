@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::queues::create_request;
 use crate::settings::NewQueue;
 
-pub use types::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions};
+pub use types::{Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit};
 
 /// Manages exchanges, bindings and queues with options. Any call may also fail with [`Error::NoLeader`], and
 /// a change with [`Error::Unknown`].
@@ -48,7 +48,17 @@ impl Topology {
         options: QueueOptions,
     ) -> Result<(), Error> {
         let queue = Some(create_request(&self.calls, name, &new.into())?);
-        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?) };
+        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?), replace: false };
+        self.calls.change(request).await.map(drop)
+    }
+
+    /// Replaces the options of an existing queue, except `single_active`. Needs format version 6.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `INVALID`.
+    pub async fn replace_options(&self, name: &str, options: QueueOptions) -> Result<(), Error> {
+        let queue = Some(create_request(&self.calls, name, &NewQueue::default())?);
+        let request = v1::DeclareQueueRequest { queue, options: Some(options.into_wire()?), replace: true };
         self.calls.change(request).await.map(drop)
     }
 
@@ -91,9 +101,22 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID` or `LIMIT_REACHED`.
     pub async fn declare_exchange(&self, exchange: Exchange) -> Result<(), Error> {
+        self.put_exchange(exchange, false).await
+    }
+
+    /// Replaces the alternate exchange and the labels of an existing exchange. Needs format version 6.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE` or `INVALID`.
+    pub async fn replace_exchange(&self, exchange: Exchange) -> Result<(), Error> {
+        self.put_exchange(exchange, true).await
+    }
+
+    async fn put_exchange(&self, exchange: Exchange, replace: bool) -> Result<(), Error> {
         let request = v1::DeclareExchangeRequest {
             namespace: self.calls.namespace(),
             exchange: Some(exchange.into_wire()),
+            replace,
         };
         self.calls.change(request).await.map(drop)
     }
@@ -160,7 +183,15 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.
     pub async fn bindings_from(&self, exchange: &str) -> Result<Vec<Binding>, Error> {
-        self.bindings(exchange, false).await
+        self.bindings(exchange, false, false).await
+    }
+
+    /// Lists the bindings from an exchange that route nothing, because no owner has the permissions for them.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`.
+    pub async fn stopped_bindings(&self, exchange: &str) -> Result<Vec<Binding>, Error> {
+        self.bindings(exchange, false, true).await
     }
 
     /// Lists the bindings to a queue.
@@ -168,7 +199,7 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`.
     pub async fn bindings_to(&self, queue: &str) -> Result<Vec<Binding>, Error> {
-        self.bindings(queue, true).await
+        self.bindings(queue, true, false).await
     }
 
     async fn set(&self, binding: Binding, remove: bool) -> Result<(), Error> {
@@ -177,7 +208,7 @@ impl Topology {
         self.calls.change(request).await.map(drop)
     }
 
-    async fn bindings(&self, name: &str, to_queue: bool) -> Result<Vec<Binding>, Error> {
+    async fn bindings(&self, name: &str, to_queue: bool, only_stopped: bool) -> Result<Vec<Binding>, Error> {
         let (deadline, mut all, mut cursor) = (self.calls.deadline(), Vec::new(), Bytes::new());
         loop {
             let request = v1::ListBindingsRequest {
@@ -185,8 +216,12 @@ impl Topology {
                 name: name.into(),
                 to_queue,
                 cursor,
+                only_stopped,
             };
             let page = self.calls.read_by(deadline, request).await?;
+            if page.only_stopped != only_stopped {
+                return Ok(Vec::new()); // an older server
+            }
             all.extend(page.bindings.into_iter().map(Binding::from_wire));
             cursor = page.cursor;
             if cursor.is_empty() {

@@ -9,7 +9,7 @@ use crate::answers::QueueInfo;
 use crate::error::Error;
 use crate::settings::millis;
 
-/// The options of a queue, which are fixed when it is created.
+/// The options of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueOptions {
@@ -27,6 +27,23 @@ pub struct QueueOptions {
     pub id_header: Option<String>,
     /// Where the `default` subscription sends messages that are parked, exhausted, expired or dropped.
     pub dead_letter: Option<DeadLetter>,
+    /// The queue's length limits apply to ready messages only. Needs format version 6, as do the next two.
+    pub ready_limit: Option<ReadyLimit>,
+    /// Of the `default` subscription's consumers that are not passive, only the oldest gets messages. Fixed
+    /// when the queue is created.
+    pub single_active: bool,
+    /// Exchanges lower priorities up to this one to 0.
+    pub normal_priority: u8,
+}
+
+/// Makes `max_length` and `max_bytes` count only the messages that wait for a consumer, and only their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReadyLimit {
+    /// A `max_length` of 1 stands for 0, which the settings cannot express.
+    pub zero_length: bool,
+    /// The same for `max_bytes`.
+    pub zero_bytes: bool,
 }
 
 /// A dead-letter exchange.
@@ -106,6 +123,9 @@ pub struct Exchange {
     pub alternate: Option<String>,
     /// At most 32, with 4 KiB in total.
     pub labels: BTreeMap<String, String>,
+    /// Messages that are published to it are delayed by their `x-delay` header, in milliseconds. Needs format
+    /// version 6.
+    pub delays: bool,
 }
 
 /// A route from an exchange. All fields together identify it.
@@ -124,6 +144,8 @@ pub struct Binding {
     pub headers: BTreeMap<String, Option<String>>,
     /// One matching header is enough.
     pub match_any: bool,
+    /// Distinguish bindings that route alike. Need format version 6.
+    pub labels: BTreeMap<String, String>,
 }
 
 fn labels_out(labels: BTreeMap<String, String>) -> Vec<v1::Label> {
@@ -146,6 +168,11 @@ impl QueueOptions {
             dead_letter: self
                 .dead_letter
                 .map(|to| v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }),
+            ready_limit: self
+                .ready_limit
+                .map(|it| v1::ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes }),
+            single_active: self.single_active,
+            normal_priority: self.normal_priority.into(),
         })
     }
 
@@ -160,6 +187,11 @@ impl QueueOptions {
             dead_letter: wire
                 .dead_letter
                 .map(|to| DeadLetter { exchange: to.exchange, routing_key: to.routing_key }),
+            ready_limit: wire
+                .ready_limit
+                .map(|it| ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes }),
+            single_active: wire.single_active,
+            normal_priority: wire.normal_priority.try_into().unwrap_or(u8::MAX),
         }
     }
 }
@@ -174,24 +206,25 @@ impl Exchange {
             internal: false,
             alternate: None,
             labels: BTreeMap::new(),
+            delays: false,
         }
     }
 
     pub(super) fn into_wire(self) -> v1::Exchange {
-        let Self { name, kind, auto_delete, internal, alternate, labels } = self;
+        let Self { name, kind, auto_delete, internal, alternate, labels, delays } = self;
         let kind = match kind {
             ExchangeKind::Other(number) => number,
             known => KINDS.iter().take_while(|(kind, _)| *kind != known).count() as i32,
         };
         let (alternate, labels) = (alternate.unwrap_or_default(), labels_out(labels));
-        v1::Exchange { name, kind, auto_delete, internal, alternate, labels }
+        v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays }
     }
 
     pub(super) fn from_wire(wire: v1::Exchange) -> Self {
-        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels } = wire;
+        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays } = wire;
         let kind = KINDS.get(kind as usize).map_or(ExchangeKind::Other(kind), |(kind, _)| *kind);
         let alternate = Some(alternate).filter(|name| !name.is_empty());
-        Self { name, kind, auto_delete, internal, alternate, labels: labels_in(labels) }
+        Self { name, kind, auto_delete, internal, alternate, labels: labels_in(labels), delays }
     }
 }
 
@@ -199,18 +232,26 @@ impl Binding {
     /// A binding from an exchange to a queue.
     pub fn new(source: impl Into<String>, target: impl Into<String>, key: impl Into<String>) -> Self {
         let (source, target, key) = (source.into(), target.into(), key.into());
-        Self { source, target, to_exchange: false, key, headers: BTreeMap::new(), match_any: false }
+        Self {
+            source,
+            target,
+            to_exchange: false,
+            key,
+            headers: BTreeMap::new(),
+            match_any: false,
+            labels: BTreeMap::new(),
+        }
     }
 
     pub(super) fn into_wire(self) -> v1::Binding {
-        let Self { source, target, to_exchange, key, headers, match_any } = self;
+        let Self { source, target, to_exchange, key, headers, match_any, labels } = self;
         let headers = headers.into_iter().map(|(name, value)| v1::HeaderRule { name, value }).collect();
-        v1::Binding { source, target, to_exchange, key, headers, match_any }
+        v1::Binding { source, target, to_exchange, key, headers, match_any, labels: labels_out(labels) }
     }
 
     pub(super) fn from_wire(wire: v1::Binding) -> Self {
-        let v1::Binding { source, target, to_exchange, key, headers, match_any } = wire;
+        let v1::Binding { source, target, to_exchange, key, headers, match_any, labels } = wire;
         let headers = headers.into_iter().map(|rule| (rule.name, rule.value)).collect();
-        Self { source, target, to_exchange, key, headers, match_any }
+        Self { source, target, to_exchange, key, headers, match_any, labels: labels_in(labels) }
     }
 }

@@ -1,14 +1,17 @@
-//! `quorate amqp import`: creates the exchanges, queues and bindings of RabbitMQ's definitions.
+//! `quorate amqp`: imports RabbitMQ's definitions, and manages policies.
 
 use std::fs::File;
 
 use quorate_amqp::declare::definitions::Definitions;
+use quorate_amqp::declare::{change_policies, policies};
 use quorate_terms::text;
 use serde_json::json;
 
 use super::Failure;
 use super::options::Options;
-use super::output::{Format, print_json, print_line, warn};
+use super::output::{Format, print_json, print_line, print_table, warn};
+use super::table::{lines, table};
+use super::units::many;
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -20,8 +23,30 @@ Examples:
     quorate amqp import definitions.json
 ")]
 pub(super) enum Cmd {
-    /// Create the vhosts, exchanges, queues and bindings of RabbitMQ's definitions. Can be repeated.
+    /// Create the vhosts, policies, exchanges, queues and bindings of RabbitMQ's definitions. Can be repeated.
     Import(Import),
+    /// List the namespace's policies. `amqp import` adds and replaces them.
+    #[command(after_help = "\
+Examples:
+  List them:
+    quorate amqp policies
+  Print JSON:
+    quorate amqp policies -o json
+")]
+    Policies(Options),
+    /// Delete a policy, if it exists, and take its arguments from the queues and exchanges that have them.
+    #[command(after_help = "\
+Examples:
+  Delete a policy, and list the rest:
+    quorate amqp delete-policy limits
+    quorate amqp policies
+")]
+    DeletePolicy {
+        /// Name of the policy.
+        name: String,
+        #[command(flatten)]
+        options: Options,
+    },
 }
 
 #[derive(clap::Args)]
@@ -51,25 +76,71 @@ pub(super) fn read(file: &str) -> Result<Definitions, String> {
     parsed.map_err(|why| format!("failed to read {file}: {why}"))
 }
 
-pub(super) async fn run(Cmd::Import(args): Cmd) -> Result<(), Failure> {
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Import(args) => import(args).await,
+        Cmd::Policies(options) => list(&options).await,
+        Cmd::DeletePolicy { name, options } => {
+            let removed = [name.clone()];
+            let changed = change_policies(&options.client()?, &removed, &[]).await.map_err(failed)?;
+            match options.output {
+                Format::Json => print_json(&json!({ "name": name, "changed": changed })),
+                Format::Table => {
+                    print_line(&format!("there is no policy {name} now; {}", many(changed, "change")))
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn failed(problems: impl AsRef<[String]>) -> Failure {
+    Failure::new(problems.as_ref().join("\n"), "correct that, then run the command again")
+}
+
+async fn list(options: &Options) -> Result<(), Failure> {
+    let mut out = table(&["NAME", "PATTERN", "APPLIES TO", "PRIORITY", "DEFINITION"]);
+    let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    for policy in policies(&options.client()?).await.map_err(|why| failed([why.to_string()]))? {
+        let policy = json!(policy);
+        if options.output == Format::Json {
+            print_json(&policy)?;
+        }
+        let [name, pattern, target, priority] =
+            ["name", "pattern", "apply-to", "priority"].map(|key| text(&policy[key]).into());
+        let definition = policy["definition"].as_object().into_iter().flatten();
+        out.add_row([
+            name,
+            pattern,
+            target,
+            priority,
+            lines(definition.map(|(key, value)| format!("{key}: {}", text(value)))),
+        ]);
+    }
+    if options.output == Format::Json { Ok(()) } else { print_table(&out) }
+}
+
+async fn import(args: Import) -> Result<(), Failure> {
     let definitions = read(&args.file).map_err(|why| {
         Failure::usage(why, "correct it, or pass the file that `rabbitmqctl export_definitions` writes")
     })?;
     let imported = definitions.import(&args.options.client()?, args.dry_run).await;
-    imported
-        .map_err(|problems| Failure::new(problems.join("\n"), "correct that, then run the command again"))?;
-    definitions.warnings().iter().for_each(|warning| warn(warning));
+    imported.map_err(failed)?.iter().chain(&definitions.warnings()).for_each(|warning| warn(warning));
     let ([exchanges, queues, bindings], done) =
         (definitions.counts(), if args.dry_run { "checked" } else { "imported" });
     match args.options.output {
-        Format::Json => {
-            print_json(&json!({ "exchanges": exchanges, "queues": queues, "bindings": bindings }))
-        }
+        Format::Json => print_json(
+            &json!({ "exchanges": exchanges, "queues": queues, "bindings": bindings, "policies": definitions.policy_count() }),
+        ),
         Format::Table => {
             let [exchanges, queues, bindings] =
                 [(exchanges, "exchange"), (queues, "queue"), (bindings, "binding")]
-                    .map(|(count, what)| super::units::many(count as u64, what));
-            print_line(&format!("{done} {exchanges}, {queues} and {bindings}"))
+                    .map(|(count, what)| many(count as u64, what));
+            let policies = match definitions.policy_count() {
+                0 => String::new(),
+                1 => ", with 1 policy".into(),
+                count => format!(", with {count} policies"),
+            };
+            print_line(&format!("{done} {exchanges}, {queues} and {bindings}{policies}"))
         }
     }
 }

@@ -134,7 +134,15 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Create(args) => create(args).await,
         Cmd::List(options) => list(&options.client()?.topology().exchanges().await?, options.output),
         Cmd::Show(Named { exchange, options }) => {
-            print_bindings(&options.client()?.topology().bindings_from(&exchange).await?, options.output)
+            let topology = options.client()?.topology();
+            print_bindings(&topology.bindings_from(&exchange).await?, options.output)?;
+            for Binding { target, key, .. } in topology.stopped_bindings(&exchange).await? {
+                super::output::warn(&format!(
+                    "the binding to {target:?} with the key {key:?} is stopped: no user who declared it has the \
+                     permissions for it; restore the grant, or bind it again as another user"
+                ));
+            }
+            Ok(())
         }
         Cmd::Bind(args) => {
             let topology = args.options.client()?.topology();
@@ -148,18 +156,27 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Unbind(args) => {
             let topology = args.options.client()?.topology();
-            // A user may remove a binding from an exchange that it can no longer see.
-            let known = topology.bindings_from(&args.exchange).await;
-            if !known.map_or_else(
-                |error| error.reason() != Some(&Reason::UnknownExchange),
-                |all| all.contains(&args.binding()),
-            ) {
+            // Bindings that differ only in their labels route alike, so all of them go.
+            let is_it = |one: &Binding| {
+                let mut plain = one.clone();
+                plain.labels.clear();
+                plain == args.binding()
+            };
+            let found: Vec<_> = match topology.bindings_from(&args.exchange).await {
+                Ok(all) => all.into_iter().filter(is_it).collect(),
+                Err(error) if error.reason() == Some(&Reason::UnknownExchange) => Vec::new(),
+                // A user may remove a binding from an exchange that it can no longer see.
+                Err(_) => vec![args.binding()],
+            };
+            if found.is_empty() {
                 return Err(Failure::new(
                     "there is no such binding",
                     "see `quorate exchange show` for the bindings",
                 ));
             }
-            topology.unbind(args.binding()).await?;
+            for binding in found {
+                topology.unbind(binding).await?;
+            }
             print_done(&args.target, "is unbound", args.options.output)
         }
         Cmd::Delete(Named { exchange, options }) => {
@@ -195,7 +212,7 @@ pub(super) async fn warn_if_missing(topology: &Topology, name: Option<&str>) {
 
 fn list(exchanges: &[Exchange], format: Format) -> Result<(), Failure> {
     let mut out = table(&["EXCHANGE", "TYPE", "ALTERNATE", "FLAGS"]);
-    for Exchange { name, kind, auto_delete, internal, alternate, labels, .. } in exchanges {
+    for Exchange { name, kind, auto_delete, internal, alternate, labels, delays, .. } in exchanges {
         if format == Format::Json {
             print_json(&json!({
                 "name": name,
@@ -204,10 +221,15 @@ fn list(exchanges: &[Exchange], format: Format) -> Result<(), Failure> {
                 "internal": internal,
                 "alternate": alternate,
                 "labels": labels,
+            "delays": delays,
             }))?;
         }
-        let flags: Vec<_> =
-            auto_delete.then_some("auto-delete").into_iter().chain(internal.then_some("internal")).collect();
+        let flags: Vec<_> = auto_delete
+            .then_some("auto-delete")
+            .into_iter()
+            .chain(internal.then_some("internal"))
+            .chain(delays.then_some("delays"))
+            .collect();
         out.add_row([name, kind.as_str(), alternate.as_deref().unwrap_or_default(), &flags.join(", ")]);
     }
     if format == Format::Json { Ok(()) } else { print_table(&out) }
@@ -221,6 +243,7 @@ pub(super) fn binding_json(binding: &Binding) -> Value {
         "key": binding.key,
         "headers": binding.headers,
         "match_any": binding.match_any,
+        "labels": binding.labels,
     })
 }
 

@@ -25,7 +25,7 @@ pub(super) enum Cmd {
     List(List),
     /// Set the value of a key.
     Put(Put),
-    /// Delete a key.
+    /// Delete a key, or all keys with a prefix.
     Delete(Delete),
     /// Wait for a key's version to change, then print its value if it exists; exits with 3 on timeout.
     Wait(Wait),
@@ -98,10 +98,15 @@ Examples:
     quorate kv delete order/1
   Delete it only if it still has this version:
     quorate kv delete order/2 --if-version 2
+  Delete all keys that begin with `order/`:
+    quorate kv delete --prefix order/
 ")]
 pub(super) struct Delete {
     /// The key.
     key: String,
+    /// Delete all keys that begin with KEY, in batches. Schedules and AMQP policies stay.
+    #[arg(long, conflicts_with = "if_version")]
+    prefix: bool,
     /// Delete only if the key has this version [default: any version].
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
@@ -143,6 +148,20 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let transaction = args.options.client()?.transaction();
             let transaction = transaction.put_for(&args.key, args.value, args.ttl);
             write(transaction, &args.key, args.if_version, "written", args.options.output).await
+        }
+        Cmd::Delete(Delete { key, prefix: true, options, .. }) => {
+            // An unset shell variable must not delete everything.
+            if key.is_empty() {
+                return Err(Failure::usage(
+                    "the prefix must not be empty",
+                    "see `quorate kv list` for the keys",
+                ));
+            }
+            let deleted = options.client()?.kv().delete_prefix(&key).await?;
+            match options.output {
+                Format::Json => print_json(&json!({ "prefix": key, "deleted": deleted })),
+                Format::Table => print_line(&format!("deleted {}", super::units::many(deleted, "key"))),
+            }
         }
         Cmd::Delete(args) => {
             let transaction = args.options.client()?.transaction().delete(&args.key);

@@ -1,6 +1,6 @@
 //! `quorate namespace create|list|show|update|delete`: manages namespaces and their quotas.
 
-use quorate_client::{Namespace, Quotas};
+use quorate_client::{KeyUsage, Namespace, Namespaces, Quotas};
 use serde_json::{Value, json};
 
 use super::Failure;
@@ -89,14 +89,27 @@ pub(super) struct Put {
     /// Publish rate limit in messages per second; producers are throttled to it. 0: no quota.
     #[arg(long, value_name = "N")]
     max_messages_per_second: Option<u64>,
-    /// Maximum number of connections with producers or consumers; 0: no quota.
+    /// Maximum number of AMQP connections, and of others that produce, consume, follow or watch; 0: no quota.
     #[arg(long, value_name = "N")]
     max_connections: Option<u64>,
+    /// Maximum number of keys in the key-value store; 0: 1,000,000.
+    #[arg(long, value_name = "N")]
+    max_keys: Option<u64>,
+    /// Maximum number of remembered idempotency keys; 0: 100,000,000.
+    #[arg(long, value_name = "N")]
+    max_idempotency_keys: Option<u64>,
     #[command(flatten)]
     options: Options,
 }
 
 impl Put {
+    async fn set_key_quotas(&self, namespaces: &Namespaces) -> Result<(), Failure> {
+        if self.max_keys.or(self.max_idempotency_keys).is_some() {
+            namespaces.set_key_quotas(&self.name, self.max_keys, self.max_idempotency_keys).await?;
+        }
+        Ok(())
+    }
+
     /// The quotas, those that were not given as they are.
     fn over(&self, now: Quotas) -> Quotas {
         Quotas {
@@ -113,21 +126,24 @@ impl Put {
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
         Cmd::Create(args) => {
-            args.options.client()?.namespaces().create(&args.name, args.over(Quotas::default())).await?;
+            let namespaces = args.options.client()?.namespaces();
+            namespaces.create(&args.name, args.over(Quotas::default())).await?;
+            args.set_key_quotas(&namespaces).await?;
             done(&args.name, "created", args.options.output)
         }
         Cmd::List { options } => {
-            let found = options.client()?.namespaces().list().await?;
-            show(&found, options.output)
+            let namespaces = options.client()?.namespaces();
+            show(&namespaces, &namespaces.list().await?, options.output).await
         }
         Cmd::Show(named) => {
-            let found = named.options.client()?.namespaces().show(&named.name).await?;
-            show(&[found], named.options.output)
+            let namespaces = named.options.client()?.namespaces();
+            show(&namespaces, &[namespaces.show(&named.name).await?], named.options.output).await
         }
         Cmd::Update(args) => {
             let namespaces = args.options.client()?.namespaces();
             let now = namespaces.show(&args.name).await?;
             namespaces.update(&args.name, args.over(now.quotas), Some(now.revision)).await?;
+            args.set_key_quotas(&namespaces).await?;
             done(&args.name, "updated", args.options.output)
         }
         Cmd::Delete(named) => {
@@ -137,22 +153,29 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn show(namespaces: &[Namespace], format: Format) -> Result<(), Failure> {
+async fn show(calls: &Namespaces, found: &[Namespace], format: Format) -> Result<(), Failure> {
+    let mut namespaces = Vec::new();
+    for one in found {
+        match calls.key_usage(&one.name).await {
+            Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownNamespace) => {}
+            usage => namespaces.push((one, usage?)),
+        }
+    }
     if format == Format::Json {
-        return namespaces.iter().try_for_each(|one| print_json(&to_json(one)));
+        return namespaces.iter().try_for_each(|(one, keys)| print_json(&to_json(one, keys)));
     }
     let mut out =
         table(&["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS"]);
     let of = |has: u64, most: u64| if most == 0 { has.to_string() } else { format!("{has} of {most}") };
     let at_most = |most: u64| if most == 0 { String::new() } else { format!("at most {most}") };
-    for one in namespaces {
+    for (one, keys) in namespaces {
         let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
         out.add_row([
             one.name.clone(),
             of(one.queues, queues),
             of(one.subscriptions, subscriptions),
             of(one.consumers, consumers),
-            one.keys.to_string(),
+            of(one.keys, keys.keys_max),
             match bytes {
                 0 => bytes_for_people(one.bytes),
                 most => format!("{} of {}", bytes_for_people(one.bytes), bytes_for_people(most)),
@@ -164,7 +187,7 @@ fn show(namespaces: &[Namespace], format: Format) -> Result<(), Failure> {
     print_table(&out)
 }
 
-fn to_json(one: &Namespace) -> Value {
+fn to_json(one: &Namespace, keys: &KeyUsage) -> Value {
     let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
     json!({
         "name": one.name,
@@ -173,6 +196,7 @@ fn to_json(one: &Namespace) -> Value {
         "consumers": one.consumers,
         "producers": one.producers,
         "keys": one.keys,
+        "idempotency_keys": keys.idempotency_keys,
         "bytes": one.bytes,
         "quotas": {
             "queues": queues,
@@ -181,6 +205,8 @@ fn to_json(one: &Namespace) -> Value {
             "bytes": bytes,
             "messages_per_second": messages_per_second,
             "connections": connections,
+            "keys": keys.keys_max,
+            "idempotency_keys": keys.idempotency_keys_max,
         },
     })
 }

@@ -110,12 +110,21 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             print_done(&args.name, what, args.options.output)
         }
         Cmd::Delete(args) => {
-            args.options.client()?.users().delete(&args.name).await?;
-            print_done(
-                &args.name,
-                "was deleted; any forward rules, routes and schedules of that user stop",
-                args.options.output,
-            )
+            let client = args.options.client()?;
+            let has_heirs = client.cluster().version().await?.active >= quorate_machine::versions::OUTBOXES;
+            let is_own = client.users().who_am_i().await?.is_none_or(|(me, _)| me.name == args.name);
+            client.users().delete(&args.name).await?;
+            let topology = match has_heirs && !is_own {
+                true => {
+                    "You now own that user's bindings, dead-letter and alternate exchanges, so they keep working"
+                }
+                false => {
+                    "So do bindings, dead-letter and alternate exchanges that no other user has declared"
+                }
+            };
+            let done =
+                format!("was deleted; any forward rules, routes and schedules of that user stop. {topology}");
+            print_done(&args.name, &done, args.options.output)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP/JSON API under `/v1`, and the web console at `/`.
+//! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under `/api`.
 //!
 //! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler in
 //! [`routes`] then takes it apart with [`extract`], calls the node's service layer, and answers with the
@@ -12,6 +12,7 @@ mod generate_openapi;
 mod json;
 mod openapi;
 mod problem;
+mod rabbitmq;
 mod route;
 mod routes;
 
@@ -42,6 +43,7 @@ pub fn routes(port: Port) -> Router {
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
     let api = openapi::router(routes::ALL)
+        .merge(rabbitmq::routes())
         .route_layer(from_fn_with_state(gate, gate::pass))
         .method_not_allowed_fallback(wrong_method);
     let api = match gate::cors(&node.settings.cors_origins) {

@@ -89,6 +89,10 @@ impl Problem {
         Self { description: self.description.action(action), ..self }
     }
 
+    pub fn reason(&self) -> Reason {
+        self.description.reason
+    }
+
     pub fn into_body(self) -> ProblemBody {
         let Description { reason, message, action, details } = self.description;
         let (first, rest) = reason.name().split_at(1);

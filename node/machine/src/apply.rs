@@ -11,7 +11,7 @@ use crate::limits::ENTRY_ROWS;
 use crate::ops::deferred::{self, Deferred};
 use crate::reply::{Outcome, Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::{assign, trace};
+use crate::subs::{assign, ready_limit, trace};
 use crate::tables::time;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
@@ -70,6 +70,7 @@ fn within<S: Store>(
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
     tx.deferred = Deferred::of(entry);
+    ready_limit::trim_marked(&mut tx)?;
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     // Each command has a verb, or the batch could not have been read.
@@ -93,6 +94,7 @@ fn within<S: Store>(
     deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
     assign::assign_all(&mut tx)?;
+    ready_limit::mark(&mut tx)?;
     trace::write(&mut tx)?;
     let Finished { rows, queues, effects, steps, next_deadline_ms } = tx.finish()?;
     Ok(Applied { replies, effects, next_deadline_ms, version, steps, rows, queues })
@@ -127,7 +129,10 @@ fn skipped(store: &impl Read) -> Result<Applied, StoreError> {
 
 fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
     op.validate()?;
-    if version < versions::EXCHANGES { op.check_before_exchanges() } else { Ok(()) }
+    if version < versions::EXCHANGES {
+        op.check_before_exchanges()?;
+    }
+    if version < versions::OUTBOXES { op.check_before_outboxes() } else { Ok(()) }
 }
 
 fn carry_out<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {

@@ -44,6 +44,7 @@ mod refusal;
 pub mod reply;
 mod routes;
 mod settings;
+mod shared;
 mod slots;
 pub mod store;
 mod subs;

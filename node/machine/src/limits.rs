@@ -60,6 +60,17 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// The same in bytes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
+/// Copies of a namespace's publishes that wait for their first attempt. Further large fan-outs are refused.
+pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
+/// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
+pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
+/// Copies that the exchanges make of one batch.
+pub const ROUTED_COPIES_MAX: u64 = 8 * COMMAND_ROWS_MAX;
+/// An entry's work budget, divided by this, is the number of queues that get a message at once.
+pub const ROWS_PER_COPY: u64 = 16;
+/// A body of this size that reaches several queues is stored once.
+pub const SHARED_BYTES_MIN: usize = 16 * 1024;
+
 /// Shortest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.

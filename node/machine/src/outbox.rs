@@ -7,9 +7,10 @@ use bytes::Bytes;
 
 use crate::limits::{OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, PENDING_BYTES_MAX, PENDING_COPIES_MAX};
 use crate::reply::Refusal;
+use crate::shared;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Ids, Outbox, Pin, Queue, Unsent};
-use crate::tables::{Blocked, Key, QueueId, key};
+use crate::tables::row::{self, Ids, Outbox, Queue, Unsent};
+use crate::tables::{Blocked, Key, key};
 use crate::tx::Tx;
 
 /// Whether earlier copies wait for the same target, so that these have to wait behind them.
@@ -19,23 +20,24 @@ pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, Stor
 
 /// Appends copies to their outbox. `blocked` matters only for a new outbox.
 pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocked) -> Result<(), StoreError> {
-    let (place, count) = (key::outbox(&of), of.lengths.len() as u64);
+    let (place, count) = (key::outbox(&of), of.count() as u64);
     let mut outbox = match row::get(&tx.rows, &place)? {
         Some(outbox) => outbox,
         None => create(tx, &place, of.target(), blocked)?,
     };
+    let inbound = if of.is_inbound() { count } else { 0 };
     if let Some(queue) = tx.find_queue(of.source())? {
         queue.pending += count;
-        queue.pending_bytes += of.bytes(of.lengths.len());
+        queue.pending_bytes += of.bytes(of.count());
+        queue.inbound += inbound;
         of.purges = queue.purges;
     }
+    tx.namespace(of.namespace)?.inbound += inbound;
     tx.rows.insert(&key::pending(outbox.id, outbox.next), prost::Message::encode_to_vec(&of).into())?;
     outbox.next += 1;
     outbox.messages += count;
     tx.put_message(&place, &outbox)?;
-    let pin_key = key::pin(of.source(), of.chunk);
-    let pin: Pin = row::get(&tx.rows, &pin_key)?.unwrap_or_default();
-    tx.put_message(&pin_key, &Pin { rows: pin.rows + 1, ..pin })
+    shared::pin(tx, of.body())
 }
 
 fn create<S: Store>(
@@ -78,49 +80,32 @@ pub(crate) fn remove<S: Store>(
         return Ok(());
     }
     (outbox.messages, outbox.since_ms) = (outbox.messages.saturating_sub(count as u64), tx.now_ms);
+    let inbound = if of.is_inbound() { count as u64 } else { 0 };
+    let counts = tx.namespace(of.namespace)?;
+    counts.inbound = counts.inbound.saturating_sub(inbound);
     if let Some(queue) = tx.find_queue(of.source())? {
+        queue.inbound = queue.inbound.saturating_sub(inbound);
         queue.pending = queue.pending.saturating_sub(count as u64);
         queue.pending_bytes = queue.pending_bytes.saturating_sub(of.bytes(count));
     }
-    if count < of.lengths.len() {
+    if count < of.count() {
         return tx.put_message(place, &of.behind(count));
     }
     tx.rows.delete(place)?;
-    unpin(tx, of.source(), of.chunk)
+    shared::unpin(tx, of.body())
 }
 
-fn unpin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: u64) -> Result<(), StoreError> {
-    let place = key::pin(queue, chunk);
-    let pin: Pin = row::get(&tx.rows, &place)?.unwrap_or_default();
-    if pin.rows > 1 {
-        return tx.put_message(&place, &Pin { rows: pin.rows - 1, ..pin });
-    }
-    tx.rows.delete(&place)?;
-    let Some(bytes) = pin.orphan_bytes else { return Ok(()) };
-    let counts = tx.namespace(queue.namespace)?;
-    counts.pinned_bytes = counts.pinned_bytes.saturating_sub(bytes);
-    tx.rows.forget_body(&key::body(queue, chunk))
-}
-
-/// Deletes the body of a deleted chunk, unless pending copies need it.
-pub(crate) fn release_body<S: Store>(
-    tx: &mut Tx<'_, S>,
-    queue: QueueId,
-    chunk: u64,
-) -> Result<(), StoreError> {
-    let (place, body) = (key::pin(queue, chunk), key::body(queue, chunk));
-    // Not counted: entries of earlier versions must touch as many rows as they did.
-    let pin = if tx.may_have_pending(queue) { row::get::<Pin>(tx.rows.uncounted(), &place)? } else { None };
-    let Some(pin) = pin else { return tx.rows.forget_body(&body) };
-    let bytes = tx.rows.get(&body)?.map_or(0, |body| body.len() as u64);
-    tx.namespace(queue.namespace)?.pinned_bytes += bytes;
-    tx.put_message(&place, &Pin { orphan_bytes: Some(bytes), ..pin })
-}
-
-/// Backpressure: refuses a client's publish to a queue with too many pending copies.
+/// Backpressure: refuses a client's publish to a queue with too many pending copies, and one that would
+/// overtake earlier publishes.
 pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
-    if queue.pending < PENDING_COPIES_MAX && queue.pending_bytes < PENDING_BYTES_MAX {
+    if queue.inbound == 0 && !is_full(queue) {
         return Ok(());
     }
     Err(Refusal::CopiesPending { messages: queue.pending, bytes: queue.pending_bytes })
+}
+
+/// Whether too many copies of the queue's own messages are pending.
+pub(crate) fn is_full(queue: &Queue) -> bool {
+    queue.pending.saturating_sub(queue.inbound) >= PENDING_COPIES_MAX
+        || queue.pending_bytes >= PENDING_BYTES_MAX
 }

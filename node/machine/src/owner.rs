@@ -1,5 +1,7 @@
-//! Owners of forward rules and routes. Both act later on behalf of the user who set them, so the user's
-//! grants are checked again each time. Those set without users, or before version 2, have no owner.
+//! Owners of forward rules, routes and topology. These act later on behalf of the user who set them, so the
+//! user's grants are checked again each time. Those set without users, or before version 2, have no owner.
+//!
+//! The topology of a deleted user passes to the user who deleted it. Its rules and routes stop.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,9 +13,12 @@ use crate::limits::OWNERS_MAX;
 use crate::names::UserName;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::key;
-use crate::tables::row::{self, Caller, Owner};
+use crate::tables::row::{self, Caller, Heir, OwnedBinding, Owner};
 use crate::tx::Tx;
-use crate::versions::OWNERS;
+use crate::versions::{OUTBOXES, OWNERS};
+
+/// Deleted users that are followed from an owner to its living heir. A longer chain ends without one.
+const HEIRS_MAX: usize = 16;
 
 /// The owner of what the current command sets up in a namespace.
 pub(crate) fn current<S: Store>(tx: &Tx<'_, S>, namespace: &str) -> Option<Owner> {
@@ -53,11 +58,31 @@ pub(crate) fn user(rows: &impl Read, id: u64) -> Result<Option<(String, row::Use
     Ok(row::get(rows, &key::user(valid))?.map(|user| (name, user)))
 }
 
-/// The grants of owners, each read once. A deleted user has none.
+/// The grants of owners, each read once. By default a deleted user has none.
 #[derive(Default)]
-pub(crate) struct Owners(BTreeMap<u64, Vec<Grant>>);
+pub(crate) struct Owners {
+    /// Each of an owner's lists has to permit a request.
+    known: BTreeMap<u64, Vec<Vec<Grant>>>,
+    /// Heirs stand in for deleted users, and bindings need a grant on their target.
+    is_current_topology: bool,
+}
 
 impl Owners {
+    /// For bindings, dead-letter exchanges and alternate exchanges, in an entry of this version.
+    pub(crate) fn of_topology(version: u32) -> Self {
+        Self { known: BTreeMap::new(), is_current_topology: version >= OUTBOXES }
+    }
+
+    /// Whether one of a binding's owners may read its source, and write to its target.
+    pub(crate) fn may_bind(&mut self, rows: &impl Read, row: &OwnedBinding) -> Result<bool, StoreError> {
+        let (from, to) = (Subject::Queue(&row.binding.source), Subject::Queue(&row.binding.target));
+        let checks_target = self.is_current_topology;
+        self.any(rows, row.owner.as_ref(), |may| {
+            may(Permission::Consume, from)
+                && (!checks_target || may(Permission::Manage, to) || may(Permission::Publish, to))
+        })
+    }
+
     pub(crate) fn may(
         &mut self,
         rows: &impl Read,
@@ -89,18 +114,36 @@ impl Owners {
     ) -> Result<bool, StoreError> {
         let Some(owner) = owner.filter(|_| !planted(Bug::OwnerIgnored)) else { return Ok(true) };
         for id in owner.users() {
-            let grants = match self.0.entry(id) {
+            let lists = match self.known.entry(id) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert(user(rows, id)?.map_or_else(Vec::new, |(_, row)| row.user.grants))
-                }
+                Entry::Vacant(new) => new.insert(grants_of(rows, id, self.is_current_topology)?),
             };
             if suffices(&|permission, subject| {
-                grants.iter().any(|grant| grant.permits(&owner.namespace, permission, subject))
+                let permits = |grant: &Grant| grant.permits(&owner.namespace, permission, subject);
+                lists.iter().all(|grants| grants.iter().any(permits))
             }) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+/// A user's grants. With `inherits`, a deleted user has its last ones, limited by those of its living heir.
+fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>>, StoreError> {
+    if let Some((_, row)) = user(rows, id)? {
+        return Ok(vec![row.user.grants]);
+    }
+    let heir = if inherits { row::get(rows, &key::heir(id))? } else { None };
+    let Heir { user: mut next, grants } = heir.unwrap_or_default();
+    for _ in 0..HEIRS_MAX {
+        if next == 0 {
+            break;
+        }
+        if let Some((_, row)) = user(rows, next)? {
+            return Ok(vec![grants, row.user.grants]);
+        }
+        next = row::get(rows, &key::heir(next))?.map_or(0, |heir: Heir| heir.user);
+    }
+    Ok(vec![grants])
 }

@@ -17,8 +17,6 @@ pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(),
 
 /// The same of so many more bytes.
 pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusal> {
-    let would_be = [namespace.kv_bytes, namespace.pinned_bytes, namespace.topology_bytes, more]
-        .into_iter()
-        .fold(namespace.bytes, u64::saturating_add);
+    let would_be = namespace.stored_bytes().saturating_add(more);
     if more == 0 { Ok(()) } else { check("bytes", would_be, namespace.quotas().bytes) }
 }

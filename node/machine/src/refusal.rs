@@ -174,10 +174,13 @@ pub enum Refusal {
         /// How much is allowed.
         limit: u64,
     },
-    /// Too many of the queue's dead letters or forwarded copies wait for their targets.
+    /// The entry has done enough routing for this namespace. The leader proposes the command again.
+    #[error("the leader is busy routing messages of this namespace")]
+    Postponed,
+    /// Too many dead letters or other copies wait for their targets.
     #[error(
-        "the queue is full: {messages} dead letters or forwarded copies ({bytes} bytes) are waiting for \
-         their targets; `quorate queue show` says why"
+        "the queue is full: {messages} dead letters or other copies ({bytes} bytes) are waiting for their \
+         targets; `quorate queue show` says why"
     )]
     CopiesPending {
         /// How many wait.

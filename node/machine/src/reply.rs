@@ -148,6 +148,10 @@ pub struct Transacted {
     /// The same for those that a queue rejected.
     #[prost(uint32, repeated, tag = "5")]
     pub rejected: Vec<u32>,
+    /// Unless 0, later entries store the copies for the queues that `published` lacks: see
+    /// [`crate::read::is_fanning_out`].
+    #[prost(uint64, tag = "6")]
+    pub fan_out: u64,
 }
 
 /// Where messages went.

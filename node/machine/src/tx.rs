@@ -1,7 +1,7 @@
 //! The context for applying one entry: the rows and their digest, the cached header rows, the effects so far,
 //! and the subscriptions that need an assignment pass afterwards.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,6 +11,7 @@ use crate::digest::Digested;
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::lane_store::LaneStore;
+use crate::limits::ROWS_PER_COPY;
 use crate::ops::deferred::Deferred;
 use crate::receipts::Receipts;
 use crate::slots::Slots;
@@ -37,6 +38,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Acknowledgements and publishes that were answered, and are not written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
+    /// Rows that transactions through exchanges have touched, by namespace.
+    pub(crate) routed: BTreeMap<u32, u64>,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -88,6 +91,7 @@ impl<'a, S: Store> Tx<'a, S> {
             due_outboxes: Vec::new(),
             deferred: Deferred::default(),
             receipts: Receipts::default(),
+            routed: BTreeMap::new(),
             some_unsent: None,
             numbers_from: None,
             budget,
@@ -227,6 +231,28 @@ impl<'a, S: Store> Tx<'a, S> {
     /// False if the queue is known to have no pending copies. Reads nothing.
     pub(crate) fn may_have_pending(&self, id: QueueId) -> bool {
         self.queues.loaded(id).is_none_or(|queue| queue.pending > 0)
+    }
+
+    /// False if the namespace is known to have no shared bodies. Reads nothing.
+    pub(crate) fn may_have_links(&self, namespace: u32) -> bool {
+        self.namespaces.loaded(namespace).is_none_or(|row| row.pinned_bytes > 0)
+    }
+
+    /// A queue that this entry has read already.
+    pub(crate) fn loaded_queue(&self, id: QueueId) -> Option<&Queue> {
+        self.queues.loaded(id)
+    }
+
+    /// The subscriptions that this entry has read, of the queues that limit their ready messages.
+    pub(crate) fn ready_limited_subs(&self) -> Vec<SubId> {
+        let is_limited =
+            |id: &SubId| self.loaded_queue(id.queue).is_some_and(|row| row.ready_limit.is_some());
+        self.subs.ids().filter(|id| is_limited(id) && self.subs.loaded(*id).is_some()).collect()
+    }
+
+    /// How many queues get a routed message in the entry that routes it.
+    pub(crate) fn copies_at_once(&self) -> usize {
+        (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
     /// No position, token or version below this is given out any more: see

@@ -81,6 +81,9 @@ pub enum Kind {
     /// The lowest messages of a subscription were dropped, as many as `end` says, and too many are left. Of
     /// the publish after which the queue goes on at `first`: a transaction may have several to one queue.
     Dropped,
+    /// A subscription dropped as many ready messages as `end` says. With `first` 0: at the start of an entry,
+    /// for each subscription that had a turn. Otherwise as [`Kind::Dropped`].
+    Trimmed,
     /// A subscription handed out as many messages as `end` says, and has more for consumers that could have
     /// it if `first` is 1. Of an entry, after its commands, for each subscription that did not get through,
     /// or had not before. One that had not, and of which nothing is said, handed out nothing.

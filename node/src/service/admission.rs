@@ -6,7 +6,7 @@ use quorate_machine::limits::REQUEST_BYTES_MAX;
 use quorate_raft::Shortage;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::space::{Bound, FreeSpace};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 
 use crate::shards::proposal::{Hold, Permit};
 
@@ -20,51 +20,38 @@ pub struct Limits {
     pub unanswered_bytes_max: usize,
 }
 
-/// Bytes that one permit stands for.
-const PERMIT_BYTES: usize = 1024;
 /// What is longer is admitted a few at a time, so that on a slow disk what is short does not wait behind more
 /// of it than that.
 const LONG_BYTES_MIN: usize = 1024 * 1024;
 /// So much of it: two requests of the greatest length.
 const LONG_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
-/// So many bytes are let in; as many wait.
+/// So many bytes are let in; as many wait. Each namespace has a fair share of both.
 #[derive(Clone)]
 struct Budget {
-    permits: Arc<Semaphore>,
-    waiting: Arc<Semaphore>,
-    permits_max: u32,
+    admitted: quorate_budget::Budget,
+    waiting: quorate_budget::Budget,
 }
 
 impl Budget {
     fn new(bytes_max: usize) -> Self {
-        let permits_max = u32::try_from(bytes_max.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX);
-        let semaphore = || Arc::new(Semaphore::new(permits_max as usize));
-        Self { permits: semaphore(), waiting: semaphore(), permits_max }
-    }
-
-    fn permits(&self, bytes: usize) -> u32 {
-        if planted(Bug::AdmissionUnbounded) {
-            return 0;
-        }
-        u32::try_from(bytes.div_ceil(PERMIT_BYTES)).unwrap_or(u32::MAX).clamp(1, self.permits_max)
+        let [admitted, waiting] = [bytes_max; 2].map(quorate_budget::Budget::new);
+        Self { admitted, waiting }
     }
 
     /// A place among what waits; refused if there is none.
-    fn wait(&self, bytes: usize) -> Result<OwnedSemaphorePermit, CommandError> {
-        let place = Arc::clone(&self.waiting).try_acquire_many_owned(self.permits(bytes));
-        place.map_err(|_| Overload::Waiting.into())
+    fn wait(&self, owner: &Arc<str>, bytes: usize) -> Result<quorate_budget::Permit, Overload> {
+        self.waiting.share(Arc::clone(owner)).try_acquire(counted(bytes)).ok_or(Overload::Waiting)
     }
 
-    async fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, CommandError> {
-        let taken = Arc::clone(&self.permits).acquire_many_owned(self.permits(bytes)).await;
-        taken.map_err(|closed| CommandError::Internal(closed.to_string()))
+    async fn take(&self, owner: Arc<str>, bytes: usize) -> Hold {
+        Hold::new(self.admitted.share(owner).acquire(counted(bytes)).await, bytes)
     }
+}
 
-    /// Bytes that are let in.
-    fn taken(&self) -> usize {
-        (self.permits_max as usize - self.permits.available_permits()) * PERMIT_BYTES
-    }
+/// A request takes some memory however short it is.
+fn counted(bytes: usize) -> usize {
+    if planted(Bug::AdmissionUnbounded) { 0 } else { bytes.max(1024) }
 }
 
 /// Admits publishes. Clones share the bounds.
@@ -95,8 +82,9 @@ impl Admission {
     ///
     /// # Errors
     /// So much waits already that this would be too much to hold.
-    pub async fn room(&self, bytes: usize) -> Result<Permit, CommandError> {
-        let _waits = self.messages.wait(bytes)?;
+    pub async fn room(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
+        let owner = owner.into();
+        let _waits = self.messages.wait(&owner, bytes)?;
         // First, so that what waits for the long ones before it holds nothing that a short one needs.
         let long = match u32::try_from(bytes.min(LONG_BYTES_MAX)) {
             Ok(long) if bytes >= LONG_BYTES_MIN && !planted(Bug::AdmissionUnbounded) => {
@@ -104,16 +92,17 @@ impl Admission {
             }
             _ => None,
         };
-        Ok(Some(Hold::new(self.messages.take(bytes).await?, bytes).with(long)))
+        Ok(Some(self.messages.take(owner, bytes).await.with(long)))
     }
 
     /// The same for a command that carries no messages.
     ///
     /// # Errors
     /// As [`Self::room`].
-    pub async fn command_permit(&self, bytes: usize) -> Result<Permit, CommandError> {
-        let _waits = self.commands.wait(bytes)?;
-        Ok(Some(Hold::new(self.commands.take(bytes).await?, bytes)))
+    pub async fn command_permit(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
+        let owner = owner.into();
+        let _waits = self.commands.wait(&owner, bytes)?;
+        Ok(Some(self.commands.take(owner, bytes).await))
     }
 
     /// From now on nothing new is let in while `refusal` says why.
@@ -129,7 +118,7 @@ impl Admission {
         if let Some(why) = self.voters.get().and_then(|refusal| refusal.borrow().clone()) {
             return Err(NoSpace::Voters(why));
         }
-        let unanswered = self.messages.taken() as u64;
+        let unanswered = self.messages.admitted.used() as u64;
         let least = match room.bound {
             Bound::Volume => FreeSpace { reserve_bytes: room.reserve_bytes / 2, ..room },
             Bound::Quota => room,
@@ -161,7 +150,7 @@ mod tests {
         };
         let admits = |free_bytes| admission.check_space("n1", room(free_bytes)).is_ok();
         assert!(admits(1 << 20) && !admits((1 << 20) - 1));
-        let unanswered = admission.room(200_000).await;
+        let unanswered = admission.room("shop", 200_000).await;
         assert!(!admits(1_200_000) && admits(1_300_000));
         drop(unanswered);
         assert!(admits(1_200_000));
@@ -177,10 +166,12 @@ mod tests {
     async fn large_requests_are_throttled_without_blocking_small_ones() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 256 << 20 });
         let waits = async |bytes| {
-            tokio::time::timeout(std::time::Duration::from_secs(9), admission.room(bytes)).await.is_err()
+            tokio::time::timeout(std::time::Duration::from_secs(9), admission.room("shop", bytes))
+                .await
+                .is_err()
         };
-        let first = admission.room(REQUEST_BYTES_MAX).await;
-        let second = admission.room(REQUEST_BYTES_MAX).await;
+        let first = admission.room("shop", REQUEST_BYTES_MAX).await;
+        let second = admission.room("shop", REQUEST_BYTES_MAX).await;
         assert!(waits(LONG_BYTES_MIN).await && !waits(LONG_BYTES_MIN - 1).await);
         drop(first);
         assert!(!waits(REQUEST_BYTES_MAX).await && waits(usize::MAX).await);
@@ -191,21 +182,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_admission_queue_rejects_further_requests() {
         let admission = Admission::new(&Limits { unanswered_bytes_max: 1 << 20 });
-        let (half, all) = (1 << 19, 1 << 20);
-        let first = admission.room(all).await.expect("it is let in");
-        let (second, third) = (admission.room(half), admission.room(half));
+        let (half, all) = (3 << 17, 1 << 20); // half of a namespace's share
+        let first = admission.room("shop", all).await.expect("it is let in");
+        let (second, third) = (admission.room("shop", half), admission.room("shop", half));
         let (mut second, mut third) = (Box::pin(second), Box::pin(third));
         let soon = std::time::Duration::from_secs(9);
         assert!(tokio::time::timeout(soon, &mut second).await.is_err(), "it waits");
         assert!(tokio::time::timeout(soon, &mut third).await.is_err(), "it waits");
-        let refused = tokio::time::timeout(soon, admission.room(1)).await.expect("it does not wait");
+        let refused = tokio::time::timeout(soon, admission.room("shop", 1)).await.expect("it does not wait");
         assert_eq!(refused.err(), Some(CommandError::Overload(Overload::Waiting)));
-        assert!(admission.command_permit(all).await.is_ok(), "settles are counted apart");
+        assert!(tokio::time::timeout(soon, admission.room("bank", 1)).await.is_err(), "another may wait");
+        assert!(admission.command_permit("shop", all).await.is_ok(), "settles are counted apart");
         drop(first);
         let let_in = [second.await, third.await];
         assert!(let_in.iter().all(Result::is_ok));
         drop(let_in);
-        assert!(admission.room(all).await.is_ok(), "nothing of it is left");
+        assert!(admission.room("shop", all).await.is_ok(), "nothing of it is left");
     }
 
     #[tokio::test]

@@ -1,11 +1,15 @@
 //! Resolves credentials to a user, and detects when an open stream's user changes or its token expires.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_machine::command::{ApiToken, Caller};
 use quorate_machine::read::{self, ReadError, UserInfo};
 use quorate_machine::store::Read;
 use quorate_simpoint::{Bug, planted};
+use tokio_util::sync::CancellationToken;
 
 use super::access::credentials::{Credentials, Secret, user_of};
 use super::access::{Principal, Proof, Unauthenticated, jwt};
@@ -13,8 +17,12 @@ use super::error::{AdmitError, Overload, Unavailable};
 use super::{Context, Service};
 use crate::shards::{FIRST, Shard};
 
-/// How often an open stream looks whether its user has changed.
+/// How often the user of open streams is checked for changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// One check for all streams with the same user, revision and expiry, so that idle streams cost nothing.
+#[derive(Default)]
+pub(super) struct Watches(Mutex<BTreeMap<(u64, u64, u64), Weak<CancellationToken>>>);
 
 /// What the state says of credentials.
 enum Found {
@@ -60,12 +68,35 @@ impl Service {
 
     /// Returns when the user of a context has changed, or the token by which it was admitted is over.
     pub(super) async fn access_changed(&self, context: &Context) -> Unavailable {
-        loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            if !self.is_current(context) && !planted(Bug::StreamsOutliveAccess) {
-                return Unavailable::AccessChanged;
-            }
+        let key = match context.principal() {
+            Principal::Node => return std::future::pending().await,
+            Principal::Anyone => (0, 0, 0),
+            Principal::User(user) => (user.caller.user, user.caller.revision, user.until_ms),
+        };
+        self.watch_access(context, key).cancelled().await;
+        Unavailable::AccessChanged
+    }
+
+    fn watch_access(&self, context: &Context, key: (u64, u64, u64)) -> Arc<CancellationToken> {
+        let mut all = self.0.access_watches.0.lock();
+        if let Some(known) = all.get(&key).and_then(Weak::upgrade) {
+            return known;
         }
+        let changed = Arc::new(CancellationToken::new());
+        all.insert(key, Arc::downgrade(&changed));
+        let (service, context, own) = (self.clone(), context.clone(), Arc::clone(&changed));
+        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(async move {
+            loop {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                let has_changed = !service.is_current(&context) && !planted(Bug::StreamsOutliveAccess);
+                let mut all = service.0.access_watches.0.lock();
+                if has_changed || Arc::strong_count(&own) == 1 {
+                    all.remove(&key);
+                    return own.cancel();
+                }
+            }
+        }));
+        changed
     }
 
     /// Whether the state that is here knows the user as it was. A state that cannot be read says nothing.

@@ -6,14 +6,34 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_machine::reply::Refusal;
 
-use super::access::Principal;
-use super::error::{CommandError, Overload};
+use super::access::{Need, Principal};
+use super::error::{CommandError, Overload, QueryError, Unavailable};
 use super::{Context, Service};
 
 /// A client's connection: the name of its port, and its number there.
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
+    /// Checks that this node may count a gateway's connection. The future says when that ends.
+    ///
+    /// # Errors
+    /// See [`QueryError`].
+    pub async fn occupy(
+        &self,
+        context: Context,
+    ) -> Result<impl Future<Output = Unavailable> + Send + use<>, QueryError> {
+        self.query(&context, [Need::Something], |_| Ok(())).await?;
+        let (service, shard) = (self.clone(), self.shard(&context)?.clone());
+        Ok(async move {
+            tokio::select! {
+                biased;
+                why = shard.lost_leadership() => why,
+                why = service.access_changed(&context) => why,
+                () = service.0.stopping.cancelled() => Unavailable::ShuttingDown,
+            }
+        })
+    }
+
     /// Counts a stream's connection against its namespace and its user, until the result is dropped.
     ///
     /// # Errors
@@ -23,6 +43,10 @@ impl Service {
         context: &Context,
         connection: ConnectionId,
     ) -> Result<Vec<Share>, CommandError> {
+        // The request itself is refused, and must not use up a stranger's quota meanwhile.
+        if context.permit(Need::Something).is_err() {
+            return Ok(Vec::new());
+        }
         let (of_namespace, of_user) = self.connections_max(context);
         let take = |whose: String, max| self.0.connections.take(whose, connection, max);
         let quota = Refusal::QuotaReached { what: "connections", limit: of_namespace };

@@ -16,6 +16,7 @@ use quorate_machine::limits::{SESSION_TIMEOUT_MS_DEFAULT, SETTLE_MESSAGES_MAX};
 use quorate_machine::read::{self, Held};
 use quorate_machine::reply::{Attached, NotSettled, Settled};
 use quorate_machine::store::StoreError;
+use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -114,7 +115,13 @@ impl Service {
         });
         let subscription = or_default(attach.subscription);
         let source = (attach.queue.clone(), subscription.clone());
-        let attach = Attach { namespace: context.namespace().into(), subscription, ..attach };
+        let mut attach = Attach { namespace: context.namespace().into(), subscription, ..attach };
+        if shard.replica.written_version() < OUTBOXES
+            && (attach.priority != 0 || attach.discards)
+            && !self.is_active(context, OUTBOXES).await?
+        {
+            (attach.priority, attach.discards) = (0, false);
+        }
         let asked = Instant::now();
         let attached = self.propose(context, attach).await?;
         // Not before: a request may wait for this node to lead, and only then does it know the time.
@@ -312,8 +319,12 @@ impl<E> Session<E> {
                 let bytes = part.0.iter().map(|leased| leased.message.len()).sum();
                 Ok((part, bytes))
             };
-            let ((messages, looked_at), permit) =
-                self.service.send_budget().make(part).await.map_err(|e: StoreError| CommandError::from(e))?;
+            let ((messages, looked_at), permit) = self
+                .service
+                .send_budget()
+                .make(self.context.owner(), part)
+                .await
+                .map_err(|e: StoreError| CommandError::from(e))?;
             let refused = if auto_ack {
                 self.acknowledge(&Lease { count: looked_at, ..rest }).await?
             } else {

@@ -47,6 +47,11 @@ impl Context {
         &self.namespace
     }
 
+    /// Whose share of the memory budgets the request uses: its namespace's, if the caller belongs there.
+    pub fn owner(&self) -> &str {
+        if self.permit(Need::Something).is_ok() { &self.namespace } else { "" }
+    }
+
     /// The shard that holds it.
     pub fn shard(&self) -> ShardId {
         self.shard

@@ -367,6 +367,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             Reason::QueueFull
         }
+        Refusal::Postponed => Reason::Overloaded,
         Refusal::Unroutable(_) => Reason::Unroutable,
         Refusal::PreconditionFailed { .. } => Reason::PreconditionFailed,
         Refusal::LimitReached { .. } => Reason::LimitReached,
@@ -423,6 +424,7 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::SequenceGap { given, last } => facts([("given", given), ("last", last)]),
         Refusal::ReceiptForgotten { given, acked } => facts([("given", given), ("acked", acked)]),
         Refusal::LastSubscription
+        | Refusal::Postponed
         | Refusal::LastAdmin
         | Refusal::AccessChanged
         | Refusal::UnknownProducer

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Condition, OpenProducer, Put, Require, RequireVersion};
+use quorate_machine::command::{Condition, IDEMPOTENCY_PREFIX, OpenProducer, Put, Require, RequireVersion};
 use quorate_machine::limits::{KV_KEYS_MAX, TRANSACTION_PARTS_MAX, TRANSACTIONS_UNACKED_MAX};
 use quorate_machine::read;
 use quorate_machine::reply::{ProducerOpened, Refusal, Transacted};
+use quorate_machine::versions::OUTBOXES;
 use quorate_raft::hex;
 use quorate_storage::state::StateReader;
 use sha2::{Digest as _, Sha256};
@@ -24,11 +25,9 @@ use super::settle::at_most;
 use super::transactions::Transaction;
 use super::{Context, Service};
 
-/// Starts with a Unicode noncharacter, which applications do not use and which sorts after all their keys.
-pub(super) const RECORD_PREFIX: &str = "\u{10FFFF}once/";
 /// The maximum length of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Records stop here, to leave room for the application's own keys.
+/// Before format version 6, records count as keys. They stop here, to leave room for the application's own.
 const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 
 /// Identifies a request across retries.
@@ -86,7 +85,7 @@ impl Service {
         check(context, &transaction, once)?;
         let user = context.principal().caller().unwrap_or_default().user;
         let hash = Sha256::new().chain_update(user.to_be_bytes()).chain_update(&once.key).finalize();
-        let key = format!("{RECORD_PREFIX}{}", hex(&hash[..16]));
+        let key = format!("{IDEMPOTENCY_PREFIX}{}", hex(&hash[..16]));
         let mut result = self.commit_with_record(context, transaction.clone(), once, &key).await;
         if let Err(CommandError::Refused(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })) = result
         {
@@ -113,8 +112,10 @@ impl Service {
         once: &Idempotency,
         key: &str,
     ) -> Result<Transacted, CommandError> {
-        let usage = read::namespace(&self.shard(context)?.state().read(), context.namespace());
-        if usage.is_ok_and(|usage| usage.keys >= NAMESPACE_KEYS_MAX) {
+        let shard = self.shard(context)?;
+        let usage = || read::namespace(&shard.state().read(), context.namespace());
+        if shard.replica.written_version() < OUTBOXES && usage().is_ok_and(|it| it.keys >= NAMESPACE_KEYS_MAX)
+        {
             return Err(Overload::IdempotencyKeys.into());
         }
         let (ProducerOpened { producer, epoch, .. }, seq) = self.next_number(context, once.window_ms).await?;

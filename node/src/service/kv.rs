@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use quorate_machine::command::{Permission, SCHEDULE_PREFIX};
-use quorate_machine::limits::PAGE_MAX;
+use quorate_machine::command::{IDEMPOTENCY_PREFIX, Permission, Put, SCHEDULE_PREFIX};
+use quorate_machine::limits::{PAGE_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read::{self, KvEntry};
 use quorate_machine::reply::Refusal;
 
 use super::access::{Need, Subject};
-use super::error::{Overload, QueryError, Unavailable};
-use super::idempotency::RECORD_PREFIX;
+use super::error::{CommandError, Overload, QueryError, Unavailable};
 use super::schedules::permit_key;
+use super::transactions::Transaction;
 use super::{Context, Service, bounded};
 
 /// Longest wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;
+/// One call of [`Service::delete_keys`] runs at most this many transactions.
+const DELETE_BATCHES_MAX: usize = 64;
 
 /// Refused if only the node writes this key.
 pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
@@ -22,7 +24,7 @@ pub(super) fn check_key(key: &str) -> Result<(), Refusal> {
         _ if key.starts_with(SCHEDULE_PREFIX) => {
             format!("{key:?} is reserved for a schedule; use the schedule API to change it")
         }
-        _ if key.starts_with(RECORD_PREFIX) => format!("{key:?} is reserved for an idempotency key"),
+        _ if key.starts_with(IDEMPOTENCY_PREFIX) => format!("{key:?} is reserved for an idempotency key"),
         _ => return Ok(()),
     };
     Err(Refusal::Invalid { field: "key", problem: problem.into() })
@@ -57,6 +59,29 @@ impl Service {
             .await
     }
 
+    /// Deletes keys that begin with a prefix, in several transactions. Returns how many, and whether there
+    /// may be more. Reserved keys stay.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. Some keys may have been deleted.
+    pub async fn delete_keys(&self, context: &Context, prefix: &str) -> Result<(u64, bool), CommandError> {
+        let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
+        let (mut deleted, mut after) = (0, String::new());
+        for _ in 0..DELETE_BATCHES_MAX {
+            let page = (prefix, after.as_str(), TRANSACTION_PARTS_MAX as u32);
+            let is_own = |entry: &KvEntry| !quorate_terms::names::is_reserved_key(&entry.key);
+            let ((entries, more), _) = self.visible_keys(context, needs, page, is_own).await?;
+            let Some(last) = entries.last() else { return Ok((deleted, false)) };
+            (after, deleted) = (last.key.clone(), deleted + entries.len() as u64);
+            let put = entries.into_iter().map(|one| Put { key: one.key, delete: true, ..Put::default() });
+            self.transact(context, Transaction { put: put.collect(), ..Transaction::default() }).await?;
+            if !more {
+                return Ok((deleted, false));
+            }
+        }
+        Ok((deleted, true))
+    }
+
     /// A page of the keys that pass a filter. It is empty only at the end, so that a client can go on from
     /// it.
     pub(super) async fn visible_keys(
@@ -73,11 +98,11 @@ impl Service {
             });
             let ((mut entries, more), index) = page.await?;
             after = entries.last().map_or(after, |last| last.key.clone());
-            if after.starts_with(RECORD_PREFIX) {
+            if after.starts_with(IDEMPOTENCY_PREFIX) {
                 // Records have hexadecimal names, so this skips all of them.
-                after = format!("{RECORD_PREFIX}z");
+                after = format!("{IDEMPOTENCY_PREFIX}z");
             }
-            entries.retain(|entry| !entry.key.starts_with(RECORD_PREFIX) && is_visible(entry));
+            entries.retain(|entry| !entry.key.starts_with(IDEMPOTENCY_PREFIX) && is_visible(entry));
             if !more || !entries.is_empty() {
                 return Ok(((entries, more), index));
             }

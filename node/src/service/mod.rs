@@ -26,7 +26,7 @@ mod lead;
 pub mod leader;
 pub mod leases;
 pub mod metrics;
-mod namespaces;
+pub mod namespaces;
 pub mod parked;
 pub mod process;
 pub mod produce;
@@ -38,6 +38,7 @@ pub mod read;
 pub mod reason;
 pub mod receive;
 pub mod recover;
+mod routed;
 pub mod schedules;
 pub mod search;
 pub mod send_budget;
@@ -60,7 +61,7 @@ use futures::future::BoxFuture;
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::{Refusal, Reply};
-use quorate_machine::versions::EXCHANGES;
+use quorate_machine::versions::{EXCHANGES, OUTBOXES};
 use quorate_raft::peers::Me;
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
@@ -111,6 +112,8 @@ struct Shared {
     schedules: schedules::Shared,
     rates: rates::Shared,
     lanes: publish::Lanes,
+    turns: routed::Turns,
+    access_watches: authenticate::Watches,
     idempotency: idempotency::Sessions,
     /// A permit for each backup that may be made besides those under way.
     backups: Arc<Semaphore>,
@@ -165,6 +168,8 @@ impl Service {
             schedules: schedules::Shared::default(),
             rates: rates::Shared::default(),
             lanes: publish::Lanes::default(),
+            turns: routed::Turns::default(),
+            access_watches: authenticate::Watches::default(),
             idempotency: idempotency::Sessions::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams,
@@ -316,14 +321,17 @@ impl Service {
         Box::pin(async move {
             let room = match room {
                 Some(room) => room,
-                None => self.0.admission.command_permit(cost(&command)).await?,
+                None => self.0.admission.command_permit(context.owner(), cost(&command)).await?,
             };
             let shard = self.shard(context)?;
-            if shard.replica.written_version() < EXCHANGES
-                && let Some(Err(refusal)) = command.op().map(Op::check_before_exchanges)
-                && !self.is_active(context, EXCHANGES).await?
-            {
-                return Err(refusal.into());
+            let checks = [Op::check_before_exchanges, Op::check_before_outboxes];
+            for (version, check) in [EXCHANGES, OUTBOXES].into_iter().zip(checks) {
+                if shard.replica.written_version() < version
+                    && let Some(Err(refusal)) = command.op().map(check)
+                    && !self.is_active(context, version).await?
+                {
+                    return Err(refusal.into());
+                }
             }
             if let Some(refusal) = shard.precheck(&command).await? {
                 return Err(refusal.into());
@@ -345,7 +353,7 @@ impl Service {
         command: impl Into<Op>,
     ) -> Result<Pending, CommandError> {
         let command = check(context, command.into())?;
-        let room = self.0.admission.command_permit(cost(&command)).await?;
+        let room = self.0.admission.command_permit(context.owner(), cost(&command)).await?;
         Ok(self.shard(context)?.take(command, urgency, room).await?)
     }
 

@@ -12,6 +12,24 @@ use super::{Context, Service, bounded};
 /// Somebody else may change the namespace meanwhile, so often.
 const ATTEMPTS_MAX: u32 = 8;
 
+/// New quotas. Older clients do not know the quotas on keys, so absent ones keep their values.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NewQuotas {
+    /// Its quotas on keys are ignored.
+    pub others: Quotas,
+    /// See [`Quotas::keys`].
+    pub keys: Option<u64>,
+    /// See [`Quotas::idempotency_keys`].
+    pub idempotency_keys: Option<u64>,
+}
+
+impl NewQuotas {
+    fn over(self, old: Quotas) -> Quotas {
+        let idempotency_keys = self.idempotency_keys.unwrap_or(old.idempotency_keys);
+        Quotas { keys: self.keys.unwrap_or(old.keys), idempotency_keys, ..self.others }
+    }
+}
+
 impl Service {
     /// Creates a namespace.
     ///
@@ -21,9 +39,9 @@ impl Service {
         &self,
         context: &Context,
         name: String,
-        quotas: Quotas,
+        quotas: NewQuotas,
     ) -> Result<(), CommandError> {
-        let command = PutNamespace { name, revision: 0, quotas: Some(quotas) };
+        let command = PutNamespace { name, revision: 0, quotas: Some(quotas.over(Quotas::default())) };
         self.propose(context, command).await.map(drop)
     }
 
@@ -36,7 +54,7 @@ impl Service {
         &self,
         context: &Context,
         name: &str,
-        quotas: Quotas,
+        quotas: NewQuotas,
         revision: u64,
     ) -> Result<u64, CommandError> {
         self.put(context, name, Some(quotas), revision).await
@@ -54,16 +72,15 @@ impl Service {
         &self,
         context: &Context,
         name: &str,
-        quotas: Option<Quotas>,
+        quotas: Option<NewQuotas>,
         given: u64,
     ) -> Result<u64, CommandError> {
         context.permit(Need::Admin)?;
         let mut attempts = 0;
         loop {
-            let revision = match given {
-                0 => self.look_at(context, Need::Admin, name).await?.revision,
-                given => given,
-            };
+            let old = self.look_at(context, Need::Admin, name).await?;
+            let revision = if given == 0 { old.revision } else { given };
+            let quotas = quotas.map(|quotas| quotas.over(old.quotas));
             attempts += 1;
             let command = PutNamespace { name: name.to_owned(), revision, quotas };
             match self.propose(context, command).await {

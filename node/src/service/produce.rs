@@ -211,7 +211,7 @@ impl Session {
         let (first_seq, count) = (batch.first_seq, batch.messages.len() as u64);
         self.service.enforce_rate_limit(&self.context, count).await;
         let bytes: usize = batch.messages.iter().map(|encoded| encoded.len() + MESSAGE_BYTES).sum();
-        let room = match self.service.admission().room(bytes).await {
+        let room = match self.service.admission().room(self.context.owner(), bytes).await {
             Ok(room) => room,
             Err(e) => return BatchOutcome::NotTaken(e.into()),
         };
@@ -255,7 +255,7 @@ impl Session {
         Ok(self.shard.precheck(command).await?)
     }
 
-    fn op(&self, batch: Batch) -> Result<Op, CommandError> {
+    fn op(&self, mut batch: Batch) -> Result<Op, CommandError> {
         let (producer, epoch) = (self.opened.producer, self.opened.epoch);
         if batch.close && batch.messages.is_empty() {
             return Ok(CloseProducer { producer, epoch }.into());
@@ -267,6 +267,7 @@ impl Session {
         if takes_room(&batch, self.opened.last_seq) {
             self.service.check_room(&self.shard)?;
         }
+        self.context.principal().remove_false_user_ids(self.context.namespace(), &mut batch.messages);
         let (lengths, messages, attributes) = pack(&batch.messages, &self.shard)?;
         let Batch { queue, first_seq, acked_seq, .. } = batch;
         let namespace = self.context.namespace().to_owned();

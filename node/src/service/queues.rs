@@ -225,6 +225,14 @@ fn describe(queue: &str, warning: &Warning) -> String {
              to a queue that it came from, so it can be lost there; for delayed retries, use a backoff"
         ),
         Warning::RouteStopped(route) => format!("the route {route} to {queue} is stopped: {STOPPED}"),
+        Warning::BindingStopped(from) => format!(
+            "a binding from the exchange {from:?} to {queue} is stopped: no user who declared it has the \
+             permissions for it; restore the grant, or bind it again as another user"
+        ),
+        Warning::DeadLetterStopped(to) => format!(
+            "the dead-letter exchange {to:?} of {queue} is stopped, so dead letters wait: no user who declared \
+             it has the permissions for it; restore the grant, or declare the queue again as another user"
+        ),
         Warning::CopiesBlocked(to, count, why) => {
             let why = match why {
                 Blocked::NotPermitted => {

@@ -97,7 +97,7 @@ impl Service {
 
 impl Reader {
     async fn run(mut self, first: Page) -> Result<(), QueryError> {
-        let (mut page, mut permit) = match self.send_budget.try_acquire(bytes(&first)) {
+        let (mut page, mut permit) = match self.send_budget.try_acquire(&self.namespace, bytes(&first)) {
             Ok(permit) => (first, Some(permit)),
             Err(_) => {
                 let from = first.from;
@@ -155,7 +155,7 @@ impl Reader {
             let bytes = bytes(&page);
             Ok((page, bytes))
         };
-        self.send_budget.make(page).await
+        self.send_budget.make(&self.namespace, page).await
     }
 }
 

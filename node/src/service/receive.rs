@@ -103,6 +103,7 @@ impl Service {
             name: wanted.name,
             credit_bytes: PEEK_BYTES_MAX as u64,
             role: if has_roles { Role::Passive } else { Role::Shared }.into(),
+            ..Attach::default()
         };
         let shard = self.shard(context)?.clone();
         let attached = self.propose(context, attach).await?;
@@ -157,7 +158,7 @@ impl Call {
         }
         let leases = self.held()?;
         let ((mut received, mut bytes), permit) =
-            self.service.send_budget().make(|| self.load(&leases)).await?;
+            self.service.send_budget().make(self.context.owner(), || self.load(&leases)).await?;
         if settings.auto_ack {
             let refused = self.settle(&leases, Outcome::Ack, 0).await?;
             if !refused.is_empty() {

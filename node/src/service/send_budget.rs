@@ -3,7 +3,7 @@
 //! A potentially large response reserves budget before it is buffered, and releases it once the client has
 //! read it. When the budget is exhausted, a stream waits without keeping the response in memory. To stop a
 //! stalled client from blocking the rest, clients that have read nothing for [`WAIT_TIMEOUT`] are
-//! disconnected while others are waiting.
+//! disconnected while others are waiting. Each namespace has a fair share: see [`quorate_budget`].
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use futures::stream::Stream;
 use parking_lot::Mutex;
+use quorate_budget::{Budget, Share};
 use quorate_simpoint::{Component, Holding};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::error::Overload;
@@ -28,20 +29,18 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_BYTES_MAX: usize = 512 * 1024;
 /// Room for what is short, in bytes.
 const SHORT_BUDGET_BYTES: usize = 128 * 1024 * 1024;
-/// Room for what is long, in bytes: three of the longest.
-const LONG_BUDGET_BYTES: usize = 64 * 1024 * 1024;
+/// Room for what is long, in bytes. What one namespace leaves of it holds the longest message.
+const LONG_BUDGET_BYTES: usize = 96 * 1024 * 1024;
 /// Everything takes at least so much: where a client takes nothing, the transport keeps some more for it.
 pub(super) const LEAST_BYTES: usize = 64 * 1024;
-/// Room is counted in units of so many bytes.
-const UNIT_BYTES: usize = 1024;
 
 /// The room of a node. Clones share it.
 #[derive(Clone)]
 pub struct SendBudget(Arc<Shared>);
 
 struct Shared {
-    short: Arc<Semaphore>,
-    long: Arc<Semaphore>,
+    short: Budget,
+    long: Budget,
     began: Instant,
     /// When somebody last looked for clients that take nothing.
     looked_ms: AtomicU64,
@@ -64,7 +63,7 @@ struct Call {
 
 /// The room that something takes until it is dropped.
 pub struct Permit {
-    _permit: OwnedSemaphorePermit,
+    _permit: quorate_budget::Permit,
     _holding: Holding,
 }
 
@@ -77,10 +76,9 @@ pub struct Taker {
 
 impl Default for SendBudget {
     fn default() -> Self {
-        let semaphore = |bytes: usize| Arc::new(Semaphore::new(bytes / UNIT_BYTES));
         Self(Arc::new(Shared {
-            short: semaphore(SHORT_BUDGET_BYTES),
-            long: semaphore(LONG_BUDGET_BYTES),
+            short: Budget::new(SHORT_BUDGET_BYTES),
+            long: Budget::new(LONG_BUDGET_BYTES),
             began: Instant::now(),
             looked_ms: AtomicU64::new(0),
             clients: Mutex::default(),
@@ -93,11 +91,10 @@ impl SendBudget {
     ///
     /// # Errors
     /// There is none: clients do not take what they asked for.
-    pub fn try_acquire(&self, bytes: usize) -> Result<Permit, Overload> {
-        let (room, units) = self.of(bytes);
-        match Arc::clone(room).try_acquire_many_owned(units) {
-            Ok(permit) => Ok(Permit::new(permit, bytes)),
-            Err(_) => {
+    pub fn try_acquire(&self, owner: &str, bytes: usize) -> Result<Permit, Overload> {
+        match self.of(owner, bytes).try_acquire(bytes.max(LEAST_BYTES)) {
+            Some(permit) => Ok(Permit::new(permit, bytes)),
+            None => {
                 self.disconnect_idle();
                 Err(Overload::Untaken)
             }
@@ -105,13 +102,13 @@ impl SendBudget {
     }
 
     /// The same, as soon as there is some.
-    async fn room(&self, bytes: usize) -> Option<Permit> {
-        let (room, units) = self.of(bytes);
-        let mut permit = std::pin::pin!(Arc::clone(room).acquire_many_owned(units));
+    async fn room(&self, owner: &str, bytes: usize) -> Permit {
+        let share = self.of(owner, bytes);
+        let mut permit = std::pin::pin!(share.acquire(bytes.max(LEAST_BYTES)));
         loop {
             tokio::select! {
                 biased;
-                permit = &mut permit => return Some(Permit::new(permit.ok()?, bytes)),
+                permit = &mut permit => return Permit::new(permit, bytes),
                 () = tokio::time::sleep(LOOK_INTERVAL) => self.disconnect_idle(),
             }
         }
@@ -119,7 +116,7 @@ impl SendBudget {
 
     /// Whether half of the room for what is short is taken.
     pub(super) fn is_scarce(&self) -> bool {
-        self.0.short.available_permits() < SHORT_BUDGET_BYTES / UNIT_BYTES / 2
+        self.0.short.used() > SHORT_BUDGET_BYTES / 2
     }
 
     /// Makes something of a length for a client. If there is no room for it, it is made again once there is.
@@ -128,20 +125,21 @@ impl SendBudget {
     /// Those of `make`.
     pub(super) async fn make<T, E>(
         &self,
+        owner: &str,
         mut make: impl FnMut() -> Result<(T, usize), E>,
     ) -> Result<(T, Option<Permit>), E> {
-        let mut room: Option<(Option<Permit>, usize)> = None;
+        let mut room: Option<(Permit, usize)> = None;
         loop {
             let (made, bytes) = make()?;
             let waited = room.take().filter(|(_, enough)| bytes <= *enough);
             if let Some((room, _)) = waited {
-                return Ok((made, room));
+                return Ok((made, Some(room)));
             }
-            if let Ok(room) = self.try_acquire(bytes) {
+            if let Ok(room) = self.try_acquire(owner, bytes) {
                 return Ok((made, Some(room)));
             }
             drop(made);
-            room = Some((self.room(bytes).await, bytes));
+            room = Some((self.room(owner, bytes).await, bytes));
         }
     }
 
@@ -157,11 +155,8 @@ impl SendBudget {
         Taker { send_budget: self.clone(), id, call }
     }
 
-    fn of(&self, bytes: usize) -> (&Arc<Semaphore>, u32) {
-        let long = bytes > SHORT_BYTES_MAX;
-        let (room, most) =
-            if long { (&self.0.long, LONG_BUDGET_BYTES) } else { (&self.0.short, SHORT_BUDGET_BYTES) };
-        (room, (bytes.clamp(LEAST_BYTES, most) / UNIT_BYTES) as u32)
+    fn of(&self, owner: &str, bytes: usize) -> Share {
+        if bytes > SHORT_BYTES_MAX { &self.0.long } else { &self.0.short }.share(owner)
     }
 
     fn now_ms(&self) -> u64 {
@@ -189,7 +184,7 @@ impl SendBudget {
 }
 
 impl Permit {
-    fn new(permit: OwnedSemaphorePermit, bytes: usize) -> Self {
+    fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
         Self { _permit: permit, _holding: Holding::new(Component::Outbox, bytes) }
     }
 }
@@ -254,7 +249,7 @@ mod tests {
     const LONG: usize = 16 * 1024 * 1024;
 
     fn all(send_budget: &SendBudget, bytes: usize) -> Vec<Permit> {
-        std::iter::from_fn(|| send_budget.try_acquire(bytes).ok()).collect()
+        std::iter::from_fn(|| send_budget.try_acquire("shop", bytes).ok()).collect()
     }
 
     async fn waits(future: Pin<&mut impl Future>) -> bool {
@@ -265,11 +260,12 @@ mod tests {
     async fn small_and_large_unread_responses_have_separate_memory_budgets() {
         let send_budget = SendBudget::default();
         let long = all(&send_budget, LONG);
-        assert_eq!(long.len() * LONG, LONG_BUDGET_BYTES);
+        assert_eq!(long.len(), 4);
         let short = all(&send_budget, 1);
-        assert_eq!(short.len() * LEAST_BYTES, SHORT_BUDGET_BYTES);
+        assert_eq!(short.len() * LEAST_BYTES, SHORT_BUDGET_BYTES / 4 * 3);
+        assert!(send_budget.try_acquire("bank", LONG).is_ok() && send_budget.try_acquire("bank", 1).is_ok());
         drop((long, short));
-        assert!(send_budget.try_acquire(usize::MAX).is_ok(), "whatever is longest has room");
+        assert!(send_budget.try_acquire("shop", usize::MAX).is_ok(), "whatever is longest has room");
     }
 
     #[tokio::test(start_paused = true)]
@@ -285,7 +281,7 @@ mod tests {
             Ok::<_, ()>((item, LONG))
         };
         let kept = || made.borrow().iter().map(|item| item.strong_count()).collect::<Vec<_>>();
-        let mut second = std::pin::pin!(send_budget.make(make));
+        let mut second = std::pin::pin!(send_budget.make("shop", make));
         assert!(waits(second.as_mut()).await);
         assert!(ready.next().await.is_some());
         assert!(waits(second.as_mut()).await, "the client may not have it yet");
@@ -311,12 +307,12 @@ mod tests {
         let gone = |of: &(Taker, Arc<AtomicBool>)| of.1.load(Ordering::Relaxed);
         let mut rooms = all(&send_budget, LONG);
         assert!(gone(&idle) && !gone(&slow) && !gone(&done));
-        let mut waits = std::pin::pin!(send_budget.room(LONG));
+        let mut waits = std::pin::pin!(send_budget.room("shop", LONG));
         assert!(tokio::time::timeout(WAIT_TIMEOUT - LOOK_INTERVAL, &mut waits).await.is_err());
         assert!(!gone(&slow));
         assert!(tokio::time::timeout(2 * LOOK_INTERVAL, &mut waits).await.is_err());
         assert!(gone(&slow) && !gone(&done));
         rooms.pop();
-        assert!(waits.await.is_some());
+        assert!(tokio::time::timeout(LOOK_INTERVAL, waits).await.is_ok());
     }
 }

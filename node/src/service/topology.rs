@@ -39,15 +39,20 @@ impl Service {
         self.propose(context, RemoveQueue { namespace: context.namespace().into(), ..command }).await
     }
 
-    /// Creates an exchange.
+    /// Creates an exchange, or replaces the alternate and the labels of one.
     pub async fn declare_exchange(
         &self,
         context: &Context,
         name: String,
         exchange: Exchange,
+        replace: bool,
     ) -> Result<(), CommandError> {
         self.check_room(self.shard(context)?)?;
-        self.propose(context, DeclareExchange { namespace: context.namespace().into(), name, exchange }).await
+        self.propose(
+            context,
+            DeclareExchange { namespace: context.namespace().into(), name, exchange, replace },
+        )
+        .await
     }
 
     /// The settings of an exchange.
@@ -98,6 +103,7 @@ impl Service {
         remove: bool,
     ) -> Result<(), CommandError> {
         binding.headers.sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
+        binding.labels.sort_by(|a, b| (&a.name, &a.value).cmp(&(&b.name, &b.value)));
         if !remove && let Err(full) = self.check_room(self.shard(context)?) {
             let which = if binding.to_exchange {
                 Bindings::From(&binding.source)
@@ -124,5 +130,20 @@ impl Service {
             })
             .await?
             .0)
+    }
+
+    /// The same, of the bindings whose owners lack the permissions for them.
+    pub async fn stopped_bindings(
+        &self,
+        context: &Context,
+        which: Bindings<'_>,
+        cursor: &[u8],
+    ) -> Result<(Vec<Binding>, Vec<u8>), QueryError> {
+        let (Bindings::From(name) | Bindings::ToQueue(name)) = which;
+        quorate_machine::check_queue_name("name", name)?;
+        let page = self.query(context, [Need::Any(name)], |state| {
+            read::stopped_bindings(state, context.namespace(), which, cursor)
+        });
+        Ok(page.await?.0)
     }
 }

@@ -198,11 +198,17 @@ impl Service {
     pub(super) async fn commit(
         &self,
         context: &Context,
-        transaction: Transaction,
+        mut transaction: Transaction,
     ) -> Result<Transacted, CommandError> {
         transaction.counts().check()?;
         self.let_publish(context, transaction.counts().messages as u64).await?;
-        let room = self.admission().room(transaction.cost()).await?;
+        let cost = transaction.cost();
+        let room = self.admission().room(context.owner(), cost).await?;
+        let mut is_routed = false;
+        for (queue, messages) in &mut transaction.publish {
+            is_routed |= queue == quorate_terms::routing::EXCHANGES;
+            context.principal().remove_false_user_ids(context.namespace(), messages);
+        }
         let shard = self.shard(context)?;
         if transaction.takes_room() {
             self.check_room(shard)?;
@@ -219,7 +225,16 @@ impl Service {
         let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command =
             check(context, transaction.into_command(shard, context.namespace().into(), reasons)?.into())?;
-        let done = self.propose_with::<Transact>(context, command, room).await?;
+        let again = is_routed.then(|| command.clone());
+        let done = match (self.propose_with::<Transact>(context, command, room).await, again) {
+            (Err(CommandError::Refused(Refusal::Postponed)), Some(command)) => {
+                Box::pin(self.propose_postponed(context, command, cost)).await?
+            }
+            (done, _) => done?,
+        };
+        if done.fan_out != 0 {
+            Box::pin(self.await_fan_out(context, done.fan_out)).await?;
+        }
         if !done.duplicate && !done.unroutable.is_empty() {
             self.0.meters.add_unroutable(done.unroutable.len() as u64);
         }

@@ -6,9 +6,18 @@ pub const QUEUE_NAME_BYTES_MAX: usize = 240;
 pub const ROUTING_KEY_BYTES_MAX: usize = 255;
 /// Most exchanges in a namespace.
 pub const EXCHANGES_MAX: u64 = 100_000;
-/// Most bindings to one target, to all auto-delete exchanges of a namespace, and with one lookup key in an
-/// exchange.
+/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, also the value of the
+/// next two limits.
 pub const BINDINGS_MAX: u64 = 1024;
+/// Most bindings to one queue or exchange. Deleting it removes them in one entry.
+pub const TARGET_BINDINGS_MAX: u64 = 2048;
+/// Most bindings with one lookup key in an exchange, and most queues that one message reaches.
+pub const FAN_OUT_MAX: u64 = 10_000;
+/// Most routing keys of a message. They do not count against [`HEADERS_MAX`].
+pub const ROUTING_KEYS_MAX: usize = 1024;
+/// One header of each name in [`crate::routing::PACKED_HEADERS`] does not count against a message's limits,
+/// if its value has at most this many bytes.
+pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
 /// The same in bytes, with their names.
@@ -127,10 +136,14 @@ pub const TRANSACTIONS_UNACKED_MAX: u64 = 4096;
 pub const KV_KEY_BYTES_MAX: usize = 200;
 /// Longest value of the KV, in bytes.
 pub const KV_VALUE_BYTES_MAX: usize = 64 * 1024;
-/// Most keys in the KV of a namespace.
+/// Most keys in the KV of a namespace that has no quota for them.
 pub const KV_KEYS_MAX: u64 = 1_000_000;
-/// Keys and values in the KV of a namespace, in bytes.
+/// Keys and values in the KV of a namespace, in bytes, unless [`KV_BYTES_PER_KEY`] allows more.
 pub const KV_BYTES_MAX: u64 = 1 << 30;
+/// Bytes that the KV may hold for each key of a namespace's quota.
+pub const KV_BYTES_PER_KEY: u64 = 1024;
+/// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24 hours.
+pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;
 /// Length of a lease, in milliseconds.
 pub const LEASE_MS_MIN: u64 = 100;
 /// See [`LEASE_MS_MIN`].

@@ -20,3 +20,13 @@ pub fn is_queue_name(text: &str) -> bool {
         && text.trim_ascii() == text
         && !text.contains(char::is_control)
 }
+
+/// Whether a KV key holds a schedule or the AMQP policies. Deleting by prefix leaves those.
+pub fn is_reserved_key(key: &str) -> bool {
+    key.starts_with("$schedule/") || key == crate::routing::AMQP_POLICIES_KEY
+}
+
+/// The namespace of an AMQP virtual host: `/` is `default`, and a leading slash is optional.
+pub fn namespace_of_vhost(vhost: &str) -> &str {
+    Some(vhost.strip_prefix('/').unwrap_or(vhost)).filter(|name| !name.is_empty()).unwrap_or("default")
+}

@@ -9,6 +9,46 @@ pub const ROUTING_KEY_HEADER: &str = "quorate-routing-key";
 /// One [`Death`] each, the latest first.
 pub const DEATH_HEADER: &str = "quorate-death";
 
+/// On an exchange that delays messages: the delay in milliseconds.
+pub const DELAY_HEADER: &str = "x-delay";
+/// The encoded properties of a message that was published over AMQP.
+pub const AMQP_PROPERTIES_HEADER: &str = "amqp-properties";
+/// Further headers for bindings to match, beyond a message's limits. See [`pack_header`].
+pub const MORE_HEADERS_HEADER: &str = "quorate-more-headers";
+/// The headers that hold other headers.
+pub const PACKED_HEADERS: [&str; 2] = [AMQP_PROPERTIES_HEADER, MORE_HEADERS_HEADER];
+
+/// Appends a header to the value of [`MORE_HEADERS_HEADER`]: the name's length (1 byte), the name, the
+/// value's length (2 bytes) and the value. Without a value, only rules that accept any value match it.
+pub fn pack_header(packed: &mut Vec<u8>, name: &str, value: Option<&[u8]>) {
+    let Ok(name_length) = u8::try_from(name.len()) else { return };
+    let value = value.filter(|value| value.len() < u16::MAX.into());
+    packed.push(name_length);
+    packed.extend(name.as_bytes());
+    packed.extend(value.map_or(u16::MAX, |value| value.len() as u16).to_be_bytes());
+    packed.extend(value.unwrap_or_default());
+}
+
+/// The names and values that [`pack_header`] wrote, up to the first malformed one.
+pub fn unpack_headers(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    std::iter::from_fn(move || {
+        let name_length = usize::from(*packed.split_off_first()?);
+        let name = packed.split_off(..name_length)?;
+        match u16::from_be_bytes(packed.split_off(..2)?.try_into().ok()?) {
+            u16::MAX => Some((name, None)),
+            length => Some((name, Some(packed.split_off(..usize::from(length))?))),
+        }
+    })
+}
+
+/// The KV key that holds a namespace's AMQP policies. Its users may read it, and its administrators write it.
+pub const AMQP_POLICIES_KEY: &str = "$amqp/policies";
+/// The server version that AMQP clients and the management API report. Libraries choose features by it.
+pub const RABBITMQ_VERSION: &str = "4.2.0";
+/// The pseudo-queue of direct reply-to. The real queues are named `amq.rabbitmq.reply-to.RANDOM.USER`.
+pub const AMQP_REPLY_TO: &str = "amq.rabbitmq.reply-to";
+/// A label that names the connection of an exclusive queue.
+pub const AMQP_EXCLUSIVE_LABEL: &str = "amqp.exclusive";
 /// A label of every queue and exchange that was declared over AMQP.
 pub const AMQP_DURABLE_LABEL: &str = "amqp.durable";
 /// Precedes the name of a label that came from an AMQP policy.
@@ -61,6 +101,32 @@ impl<'a> Death<'a> {
             exchange: lines.next()?,
             routing_key: lines.next()?,
         })
+    }
+
+    /// The reason as RabbitMQ names it.
+    pub fn amqp_reason(&self) -> &'a str {
+        match self.reason {
+            "parked" => "rejected",
+            "exhausted" => "delivery_limit",
+            "dropped" => "maxlen",
+            same => same,
+        }
+    }
+
+    /// The `x-first-death-…` and `x-last-death-…` headers of a history, which has the latest death first.
+    pub fn summary(history: &[Self]) -> Vec<(&'static str, &'a str)> {
+        let (Some(first), Some(last)) = (history.iter().min_by_key(|death| death.nth), history.first())
+        else {
+            return Vec::new();
+        };
+        vec![
+            ("x-first-death-reason", first.amqp_reason()),
+            ("x-first-death-queue", first.queue),
+            ("x-first-death-exchange", first.exchange),
+            ("x-last-death-reason", last.amqp_reason()),
+            ("x-last-death-queue", last.queue),
+            ("x-last-death-exchange", last.exchange),
+        ]
     }
 
     /// The header's value.

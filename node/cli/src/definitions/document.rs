@@ -2,12 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::Client;
+use quorate_amqp::declare::{Policy, policies};
+use quorate_client::{Client, Error, Reason};
+use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
 
 use super::queue::Queue;
 use super::subscription::Subscription;
+use super::topology::{Binding, Exchange};
 use super::values::{Permission, Resource, Size, given, section};
 use crate::Failure;
+
+/// Every namespace has these exchanges.
+const BUILT_IN: [&str; 5] = ["amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"];
 
 section! {
     Document {
@@ -21,6 +27,9 @@ section! {
     Namespace {
         quotas: Option<Quotas>,
         queues: BTreeMap<String, Queue>,
+        exchanges: BTreeMap<String, Exchange>,
+        bindings: Vec<Binding>,
+        policies: Vec<Policy>,
     }
 }
 
@@ -32,6 +41,8 @@ section! {
         bytes: Size,
         messages_per_second: u64,
         connections: u64,
+        keys: u64,
+        idempotency_keys: u64,
     }
 }
 
@@ -56,8 +67,12 @@ impl Document {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {
             if like.is_none_or(|like| like.namespaces.contains_key(&found.name)) {
-                let queues = queues(&client.in_namespace(&found.name)).await?;
-                all.namespaces.insert(found.name, Namespace { quotas: given(found.quotas.into()), queues });
+                let keys = client.namespaces().key_usage(&found.name).await?;
+                let (keys, idempotency_keys) = (keys.keys_max, keys.idempotency_keys_max);
+                let quotas = given(Quotas { keys, idempotency_keys, ..found.quotas.into() });
+                let mut namespace = Namespace { quotas, ..Namespace::default() };
+                namespace.fetch(&client.in_namespace(&found.name)).await?;
+                all.namespaces.insert(found.name, namespace);
             }
         }
         if like.is_none_or(|like| !like.users.is_empty()) {
@@ -70,16 +85,44 @@ impl Document {
     }
 }
 
-async fn queues(client: &Client) -> Result<BTreeMap<String, Queue>, Failure> {
-    let mut all = BTreeMap::new();
-    for found in client.queues().list().await? {
-        let mut queue = Queue::of(found.settings)?;
-        for sub in client.subscriptions(&found.name).list().await? {
-            queue.subscriptions.insert(sub.name, Subscription::of(sub.settings)?);
+/// `None` for what was deleted meanwhile, or is unknown to an older server.
+fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if matches!(error.reason(), Some(Reason::UnknownQueue | Reason::UnknownExchange)) => {
+            Ok(None)
         }
-        all.insert(found.name, queue);
+        Err(Error::Protocol(_)) => Ok(None),
+        other => other.map(Some),
     }
-    Ok(all)
+}
+
+impl Namespace {
+    /// Leaves out the queues that end with an AMQP connection, and the bindings to them.
+    async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
+        let topology = client.topology();
+        for info in client.queues().list().await? {
+            let options = found(topology.queue(&info.name).await)?.map(|it| it.options).unwrap_or_default();
+            if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL) || info.name.starts_with(AMQP_REPLY_TO) {
+                continue;
+            }
+            let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
+            let mut queue = Queue { options: given(options.into()), ..Queue::of(info.settings)? };
+            for sub in subscriptions {
+                queue.subscriptions.insert(sub.name, Subscription::of(sub.settings)?);
+            }
+            self.queues.insert(info.name, queue);
+        }
+        for exchange in found(topology.exchanges().await)?.unwrap_or_default() {
+            let bindings = found(topology.bindings_from(&exchange.name).await)?.into_iter().flatten();
+            let bindings = bindings.filter(|one| one.to_exchange || self.queues.contains_key(&one.target));
+            self.bindings.extend(bindings.map(Binding::from));
+            if !BUILT_IN.contains(&&*exchange.name) {
+                self.exchanges.insert(exchange.name.clone(), Exchange::of(exchange));
+            }
+        }
+        self.policies = policies(client).await.map_err(|why| crate::amqp::failed([why.to_string()]))?;
+        Ok(())
+    }
 }
 
 impl From<quorate_client::Quotas> for Quotas {
@@ -92,13 +135,22 @@ impl From<quorate_client::Quotas> for Quotas {
             messages_per_second,
             connections,
         } = told;
-        Self { queues, subscriptions, consumers, bytes: Size(bytes), messages_per_second, connections }
+        Self {
+            queues,
+            subscriptions,
+            consumers,
+            bytes: Size(bytes),
+            messages_per_second,
+            connections,
+            ..Self::default()
+        }
     }
 }
 
 impl From<Quotas> for quorate_client::Quotas {
     fn from(written: Quotas) -> Self {
-        let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = written;
+        let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
+            written;
         Self { queues, subscriptions, consumers, bytes: bytes.0, messages_per_second, connections }
     }
 }

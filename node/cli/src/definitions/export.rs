@@ -27,35 +27,12 @@ pub(crate) async fn run(Args { options }: Args) -> Result<(), Failure> {
     let client = options.client()?;
     let mut document = Document::fetch(&client, None).await?;
     drop_dead_rules(&client, &mut document).await;
-    for (space, namespace) in &document.namespaces {
-        if has_topology(&client.in_namespace(space), namespace.queues.keys()).await == Some(true) {
-            warn(&format!("omitted the exchanges, bindings and queue options of {space}; a backup has them"));
-        }
-    }
     if options.output == Format::Json {
         return print_json(&serde_json::json!(document));
     }
     let text =
         serde_saphyr::to_string(&document).map_err(|why| Failure::new(why.to_string(), "use -o json"))?;
     print_bytes_line(text.strip_suffix('\n').unwrap_or(&text).as_bytes())
-}
-
-/// `None` if the server cannot tell.
-async fn has_topology(client: &Client, queues: impl Iterator<Item = &String>) -> Option<bool> {
-    let topology = client.topology();
-    for exchange in topology.exchanges().await.ok()? {
-        if !exchange.name.starts_with("amq.")
-            || !topology.bindings_from(&exchange.name).await.ok()?.is_empty()
-        {
-            return Some(true);
-        }
-    }
-    for name in queues {
-        if topology.queue(name).await.ok()?.options != Default::default() {
-            return Some(true);
-        }
-    }
-    Some(false)
 }
 
 /// A rule whose target was deleted forwards nothing, and no cluster would accept it.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use quorate_client::{Client, Error, NewUser, Quotas, Start};
+use quorate_client::{Client, NewUser, Quotas, Start};
 use quorate_terms::limits::QUEUES_MAX;
 use quorate_terms::text;
 use serde_json::json;
@@ -22,8 +22,8 @@ Examples:
     quorate import definitions.yaml --dry-run
     quorate import definitions.yaml
 
-Queues, subscriptions and users that are not in the file are left unchanged.
-For those in the file, omitted settings are reset to their defaults.
+Whatever is not in the file is left unchanged, and so are the options of a queue
+without `options`. Other omitted settings are reset to their defaults.
 ")]
 pub(crate) struct Args {
     /// YAML or JSON file in the format of `quorate export`; - reads standard input.
@@ -80,7 +80,7 @@ async fn apply(
                     Some((name.clone(), *quotas)).filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
                 (quotas.queues, quotas.subscriptions) = (0, 0);
             }
-            carry_out(client, &path, action).await.map_err(|error| Failure::from(error).about(&title))?;
+            carry_out(client, &path, action).await.map_err(|failure| failure.about(&title))?;
             later.extend(whole);
         }
         match output {
@@ -135,9 +135,13 @@ fn limits(bytes: usize) -> serde_saphyr::Options {
 fn words(action: &Action) -> (&'static str, &'static str) {
     match action {
         Action::CreateNamespace(_) => ("create", "namespace"),
-        Action::UpdateNamespace(_) => ("update", "namespace"),
+        Action::UpdateNamespace(_) | Action::SetKeyQuotas(..) => ("update", "namespace"),
         Action::CreateQueue(_) => ("create", "queue"),
-        Action::UpdateQueue(_) => ("update", "queue"),
+        Action::UpdateQueue(_) | Action::ReplaceOptions(_) => ("update", "queue"),
+        Action::CreateExchange(_) => ("create", "exchange"),
+        Action::UpdateExchange(_) => ("update", "exchange"),
+        Action::Bind(_) => ("create", "binding"),
+        Action::SetPolicies(_) => ("update", "policies"),
         Action::CreateSubscription(_) => ("create", "subscription"),
         Action::UpdateSubscription(_) => ("update", "subscription"),
         Action::DeleteSubscription => ("delete", "subscription"),
@@ -147,14 +151,29 @@ fn words(action: &Action) -> (&'static str, &'static str) {
 }
 
 /// The file has all settings of what it names, so an update asks for no revision.
-async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(), Error> {
+async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(), Failure> {
     let name = &path[path.len() - 1];
     let queues = || client.in_namespace(&path[0]).queues();
     let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);
-    match action {
+    let topology = || client.in_namespace(&path[0]).topology();
+    let done = match action {
         Action::CreateNamespace(quotas) => client.namespaces().create(name, quotas).await,
         Action::UpdateNamespace(quotas) => client.namespaces().update(name, quotas, None).await.map(drop),
-        Action::CreateQueue(queue) => queues().create(name, *queue).await.map(drop),
+        Action::SetKeyQuotas(keys, once) => {
+            client.namespaces().set_key_quotas(name, Some(keys), Some(once)).await
+        }
+        Action::CreateQueue(new) if new.1 == Default::default() => {
+            queues().create(name, new.0).await.map(drop)
+        }
+        Action::CreateQueue(new) => topology().declare_queue(name, new.0, new.1).await,
+        Action::ReplaceOptions(options) => topology().replace_options(name, options).await,
+        Action::CreateExchange(exchange) => topology().declare_exchange(exchange).await,
+        Action::UpdateExchange(exchange) => topology().replace_exchange(exchange).await,
+        Action::Bind(binding) => topology().bind(binding).await,
+        Action::SetPolicies(new) => {
+            let changed = quorate_amqp::declare::change_policies(&client.in_namespace(name), &[], &new).await;
+            return changed.map(drop).map_err(crate::amqp::failed);
+        }
         Action::UpdateQueue(settings) => queues().update(name, &settings, 0).await.map(drop),
         Action::CreateSubscription(settings) => {
             subscriptions().create(name, &settings, Start::Earliest).await.map(drop)
@@ -164,5 +183,6 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
         Action::CreateUser => client.users().create(name, NewUser::default()).await,
         Action::Grant(grant) => client.users().grant(name, grant).await,
         Action::Revoke(grant) => client.users().revoke(name, grant).await,
-    }
+    };
+    Ok(done?)
 }

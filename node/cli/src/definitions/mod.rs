@@ -7,4 +7,5 @@ pub(super) mod import;
 mod plan;
 mod queue;
 mod subscription;
+mod topology;
 mod values;

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::{Forward, Grant, NewQueue, QueueSettings, Quotas, SubscriptionSettings};
+use quorate_amqp::declare::{Policies, Policy};
+use quorate_client::{
+    Binding, Exchange, Forward, Grant, NewQueue, QueueOptions, QueueSettings, Quotas, SubscriptionSettings,
+};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::document::{Document, Namespace, User};
 use super::queue::Queue;
 use super::subscription::Subscription;
+use super::topology::{self, Options};
 use crate::{Failure, grant};
 
 const DEFAULT: &str = "default";
@@ -26,7 +30,14 @@ pub(super) struct Step {
 pub(super) enum Action {
     CreateNamespace(Quotas),
     UpdateNamespace(Quotas),
-    CreateQueue(Box<NewQueue>),
+    /// The quotas on keys and on idempotency keys.
+    SetKeyQuotas(u64, u64),
+    CreateQueue(Box<(NewQueue, QueueOptions)>),
+    ReplaceOptions(QueueOptions),
+    CreateExchange(Exchange),
+    UpdateExchange(Exchange),
+    Bind(Binding),
+    SetPolicies(Vec<Policy>),
     UpdateQueue(QueueSettings),
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
@@ -57,9 +68,13 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     plan.0.sort_by_key(|step| match step.action {
         Action::CreateNamespace(_)
         | Action::UpdateNamespace(_)
+        | Action::SetKeyQuotas(..)
+        | Action::CreateExchange(_)
         | Action::CreateQueue(_)
+        | Action::ReplaceOptions(_)
         | Action::UpdateQueue(_) => 0,
-        Action::Revoke(_) => 2,
+        Action::SetPolicies(_) => 2,
+        Action::Revoke(_) => 3,
         _ => 1,
     });
     Ok(plan.0)
@@ -122,12 +137,76 @@ impl Plan {
         let old = there.and_then(|there| there.quotas.clone()).unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
         let action = if there.is_some() { Action::UpdateNamespace } else { Action::CreateNamespace };
-        if there.is_none() || old != *new {
-            self.add(&[name], action(new.clone().into()), changes(&old, new));
+        let keys = |of: &super::document::Quotas| (of.keys, of.idempotency_keys);
+        let between =
+            super::document::Quotas { keys: old.keys, idempotency_keys: old.idempotency_keys, ..new.clone() };
+        if there.is_none() || old != between {
+            self.add(&[name], action(new.clone().into()), changes(&old, &between));
+        }
+        if keys(&old) != keys(new) {
+            self.add(&[name], Action::SetKeyQuotas(new.keys, new.idempotency_keys), changes(&between, new));
         }
         for (queue, wanted) in &wanted.queues {
             let planned = self.queue([name, queue], there.and_then(|there| there.queues.get(queue)), wanted);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
+        }
+        self.topology(name, &there.cloned().unwrap_or_default(), wanted)
+    }
+
+    /// Exchanges, bindings and policies that the file lacks stay.
+    fn topology(&mut self, space: &str, there: &Namespace, wanted: &Namespace) -> Result<(), Failure> {
+        for (name, wanted) in &wanted.exchanges {
+            let about = |failure: Failure| failure.about(&format!("exchange {space}/{name}"));
+            let exchange = wanted.named(name).map_err(about)?;
+            let new = topology::Exchange::of(exchange.clone());
+            let fixed = |of: &topology::Exchange| (of.r#type.clone(), of.auto_delete, of.internal, of.delays);
+            match there.exchanges.get(name) {
+                None => self.add(
+                    &[space, name],
+                    Action::CreateExchange(exchange),
+                    changes(&Default::default(), &new),
+                ),
+                Some(old) if fixed(old) != fixed(&new) => {
+                    let what = "only the alternate and the labels of an exchange can be changed";
+                    return Err(about(Failure::new(what, "keep the values that `quorate export` shows")));
+                }
+                Some(old) if *old != new => {
+                    self.add(&[space, name], Action::UpdateExchange(exchange), changes(old, &new))
+                }
+                Some(_) => {}
+            }
+        }
+        let mut known: BTreeSet<Binding> = there.bindings.iter().cloned().map(Into::into).collect();
+        for new in wanted.bindings.iter().filter(|new| known.insert((*new).clone().into())) {
+            self.add(
+                &[space, &new.source],
+                Action::Bind(new.clone().into()),
+                changes(&Default::default(), new),
+            );
+        }
+        Policies::checked(&wanted.policies).map_err(|why| Failure::usage(why, "correct it"))?;
+        let policies =
+            wanted.policies.iter().map(Policy::for_storage).filter(|new| !there.policies.contains(new));
+        let policies: Vec<_> = policies.collect();
+        if !policies.is_empty() {
+            let names = policies.iter().map(|new| format!("+ {}", new.name)).collect();
+            self.add(&[space], Action::SetPolicies(policies), names);
+        }
+        Ok(())
+    }
+
+    /// Without `options` in the file, they stay as they are.
+    fn options(&mut self, path: [&str; 2], there: &Queue, wanted: &Queue) -> Result<(), Failure> {
+        let Some(options) = wanted.options.clone().map(QueueOptions::from) else { return Ok(()) };
+        let (old, new) = (there.options.clone().unwrap_or_default(), Options::from(options.clone()));
+        if old.single_active != new.single_active {
+            return Err(Failure::new(
+                "single-active cannot be changed",
+                "keep the value that `quorate export` shows",
+            ));
+        }
+        if old != new {
+            self.add(&path, Action::ReplaceOptions(options), changes(&old, &new));
         }
         Ok(())
     }
@@ -135,6 +214,7 @@ impl Plan {
     fn queue(&mut self, path: [&str; 2], there: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
         let new = Queue::of(wanted.settings())?;
         let subscriptions = if let Some(there) = there {
+            self.options(path, there, wanted)?;
             let old = Queue::of(there.settings())?;
             if old != new {
                 self.add(&path, Action::UpdateQueue(new.settings()), changes(&old, &new));
@@ -144,9 +224,14 @@ impl Plan {
             let first = wanted.subscriptions.get(DEFAULT).cloned().unwrap_or_default().settings()?;
             let default_subscription = SubscriptionSettings { forward: Forward::default(), ..first };
             let first = Subscription::of(default_subscription.clone())?;
-            let changes = [changes(&Queue::default(), &new), changes(&Subscription::default(), &first)];
+            let options = wanted.options.clone().unwrap_or_default();
+            let changes = [
+                changes(&Queue::default(), &new),
+                changes(&Options::default(), &options),
+                changes(&Subscription::default(), &first),
+            ];
             let queue = NewQueue { settings: new.settings(), default_subscription };
-            self.add(&path, Action::CreateQueue(Box::new(queue)), changes.concat());
+            self.add(&path, Action::CreateQueue(Box::new((queue, options.into()))), changes.concat());
             [(DEFAULT.to_owned(), first)].into()
         };
         let mut has_spare = there.is_none() && !wanted.subscriptions.contains_key(DEFAULT);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::QueueSettings;
 
 use super::subscription::Subscription;
+use super::topology::Options;
 use super::values::{OnFull, Size, Span, given, section};
 use crate::Failure;
 
@@ -18,6 +19,7 @@ section! {
         retain: Retain,
         routes: BTreeSet<String>,
         trace: Size,
+        options: Option<Options>,
         subscriptions: BTreeMap<String, Subscription>,
     }
 }
@@ -33,7 +35,7 @@ section! {
 }
 
 impl Queue {
-    /// Without subscriptions, and without defaults, so that two which mean the same are equal.
+    /// Without options, subscriptions, and without defaults, so that two which mean the same are equal.
     pub(super) fn of(settings: QueueSettings) -> Result<Self, Failure> {
         let retain = settings.retain;
         Ok(Self {
@@ -51,6 +53,7 @@ impl Queue {
             },
             routes: settings.routes.into_iter().collect(),
             trace: Size(settings.trace_bytes.unwrap_or(0)),
+            options: None,
             subscriptions: BTreeMap::new(),
         })
     }

@@ -28,6 +28,10 @@ impl Connector for ThisNode {
             Ok(Box::new(node.ok_or(io::ErrorKind::HostUnreachable)?.connect().await?) as BoxedIo)
         })
     }
+
+    fn is_in_process(&self) -> bool {
+        true
+    }
 }
 
 impl Settings {
@@ -41,7 +45,7 @@ impl Settings {
             file => crate::amqp::read(file).and_then(|definitions| definitions.policies()),
         };
         let policies = Arc::new(policies.map_err(|problem| Invalid { key: "amqp-policy", problem })?);
-        Ok(Config { connections_max: connections_max.get(), policies })
+        Ok(Config { connections_max: connections_max.get(), policies, ..Config::default() })
     }
 }
 
@@ -49,10 +53,11 @@ impl Settings {
 pub(super) struct Amqp(Option<(Arc<Gateway>, AbortOnDropHandle<()>)>);
 
 impl Amqp {
-    pub(super) fn start(node: &Node, config: &Config) -> Self {
+    pub(super) fn start(node: &Node, name: &str, config: &Config) -> Self {
+        let config = Config { node: name.into(), ..config.clone() };
         Self(node.take_amqp_port().map(|GatewayPort { mut listener, node }| {
             let builder = move || Client::builder().endpoints([HOST]).connector(ThisNode(node.clone()));
-            let gateway = Arc::new(Gateway::new(config.clone(), Arc::new(SystemRandom), builder));
+            let gateway = Arc::new(Gateway::new(config, Arc::new(SystemRandom), builder));
             let serving = Arc::clone(&gateway);
             let accepting = tokio::spawn(async move {
                 loop {

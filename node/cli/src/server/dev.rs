@@ -148,7 +148,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         () = stop.asked() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
     };
-    let amqp = Amqp::start(&nodes[0], &quorate_amqp::Config::default());
+    let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
     let mut leadership = nodes[0].shard().leadership.clone();
     // The value is released inside: kept, it would block everybody who reads the leadership.
     let led = async { leadership.wait_for(|l| l.leader.is_some()).await.is_ok() };

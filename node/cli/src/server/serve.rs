@@ -115,7 +115,7 @@ async fn serve(
         started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
     };
     node.service().runs_in(recent);
-    let amqp = Amqp::start(&node, amqp);
+    let amqp = Amqp::start(&node, &config.name, amqp);
     print_line(&format!("ready {} serves clients on {}", config.name, node.client_addr()))?;
     systemd::ready();
     let ended = tokio::select! {

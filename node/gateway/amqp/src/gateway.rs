@@ -12,6 +12,7 @@ use crate::declare::Policies;
 use crate::exception::NOT_ALLOWED;
 use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
 use crate::login::Logins;
+use crate::shared::{Budgets, Process};
 use crate::wire::frame;
 
 /// The gateway's settings.
@@ -19,13 +20,15 @@ use crate::wire::frame;
 pub struct Config {
     /// Further connections are refused.
     pub connections_max: usize,
-    /// Default arguments for new queues and exchanges.
+    /// Default arguments for queues and exchanges, besides the replicated ones.
     pub policies: Arc<Policies>,
+    /// The node's name. A restarted gateway releases the exclusive queues of its predecessor with this name.
+    pub node: String,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { connections_max: CONNECTIONS_DEFAULT, policies: Arc::default() }
+        Self { connections_max: CONNECTIONS_DEFAULT, policies: Arc::default(), node: String::new() }
     }
 }
 
@@ -47,6 +50,8 @@ impl Gateway {
         let host = Host {
             logins: Logins::new(Box::new(builder)),
             policies: config.policies,
+            process: Arc::new(Process::new(config.node, &*random)),
+            budgets: Budgets::default(),
             random,
             stopping: CancellationToken::new(),
         };

@@ -26,6 +26,23 @@ pub const INBOX_BYTES: u32 = 8 << 20;
 pub const REQUEST_OVERHEAD_BYTES: usize = 512;
 /// Partly received messages of a connection, and separately its open transactions, in bytes.
 pub const BUFFERED_BYTES_MAX: usize = 32 << 20;
+/// Publishes up to this size are small, and do not wait behind large ones.
+pub const SMALL_BYTES_MAX: usize = 64 << 10;
+/// Small publishes of a node, from their content headers until they are stored, in bytes.
+pub const SMALL_BUDGET_BYTES: usize = 96 << 20;
+/// The same for large ones.
+pub const LARGE_BUDGET_BYTES: usize = 96 << 20;
+/// Open transactions of a node, in bytes.
+pub const TRANSACTION_BUDGET_BYTES: usize = 256 << 20;
+/// Deliveries of a node that are not written to their clients yet, in bytes.
+pub const DELIVERY_BUDGET_BYTES: usize = 384 << 20;
+/// While others wait for memory, a partly sent message may take this long, and one second more for each
+/// [`UPLOAD_BYTES_PER_SECOND_MIN`] that has arrived.
+pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// See [`UPLOAD_TIMEOUT`].
+pub const UPLOAD_BYTES_PER_SECOND_MIN: u32 = 256 << 10;
+/// While others wait for memory, a client may read nothing for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// While this many bytes wait for a client, it gets no deliveries.
 pub const OUTBOX_BYTES: u64 = 512 << 10;
 /// While this many do, its requests wait too.

@@ -13,9 +13,9 @@ use quorate_node::service::reason::Reason;
 use quorate_terms::text;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
+use super::caller::Owner;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -31,7 +31,7 @@ const GROWING_BYTES_MAX: usize = 1024 * 1024;
 pub struct RawBody<const MAX: usize> {
     pub headers: HeaderMap,
     pub bytes: Bytes,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Option<quorate_budget::Permit>,
 }
 
 /// The body of a request without messages.
@@ -53,15 +53,17 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
     async fn from_request(request: Request, node: &Node) -> Result<Self> {
         let (head, body) = request.into_parts();
         if head.headers.get(CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
-            return Err(Problem::field("Content-Encoding", "is not supported; send the body uncompressed"));
+            let problem = Problem::field("Content-Encoding", "is not supported; send the body uncompressed");
+            return Err(problem.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }
         let too_large = || {
             Problem::field("body", format!("exceeds the limit of {MAX} bytes"))
                 .status(StatusCode::PAYLOAD_TOO_LARGE)
         };
+        let owner = head.extensions.get().map_or("", |Owner(name)| name);
         let reserve = async |bytes| {
             let message = "this node's memory limit for partially received requests is reached";
-            node.reserve(bytes).await.ok_or_else(|| Problem::new(Reason::Overloaded, message))
+            node.reserve(owner, bytes).await.ok_or_else(|| Problem::new(Reason::Overloaded, message))
         };
         let length = body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
         if length.is_some_and(|length| length > MAX) {

@@ -29,6 +29,10 @@ pub struct Caller {
     connection: Option<ConnectionId>,
 }
 
+/// Tells the extractor of the body whose share of the memory it uses.
+#[derive(Clone)]
+pub(super) struct Owner(pub(super) String);
+
 impl FromRequestParts<Node> for Caller {
     type Rejection = Problem;
 
@@ -44,6 +48,7 @@ impl FromRequestParts<Node> for Caller {
         }
         let context = node.service.admit(&credentials, namespace.unwrap_or_default()).await?;
         let connection = connection.map(|connection| connection.slot.id());
+        parts.extensions.insert(Owner(context.owner().into()));
         Ok(Self { node: node.clone(), context, credentials, connection })
     }
 }
@@ -61,7 +66,7 @@ impl Caller {
 
     /// A JSON response that may be large.
     pub fn large(&self, value: &impl Serialize) -> Result<Response> {
-        respond::large_json(self.service(), value)
+        respond::large_json(self.service(), &self.context, value)
     }
 }
 

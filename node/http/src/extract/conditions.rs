@@ -3,10 +3,13 @@
 use axum::http::header::ETAG;
 use axum::http::{HeaderMap, HeaderName};
 use quorate_node::service::idempotency::Idempotency;
+use quorate_node::service::reason::Reason;
 use sha2::{Digest as _, Sha256};
 
 use super::Caller;
 use crate::problem::{Problem, Result};
+
+const TAGS_MAX: usize = 16;
 
 /// A header that may be given once.
 pub fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a [u8]>> {
@@ -26,20 +29,61 @@ fn unquoted(value: &str) -> &str {
     value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value)
 }
 
-/// The revision or version in `If-Match`; 0 for `*`.
-pub fn if_match(headers: &HeaderMap) -> Result<Option<u64>> {
-    let parse = |value: &str| match value {
-        "*" => Ok(0),
+/// The entity tags of a conditional header, without quotes; `None` if it is absent.
+pub fn tags<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<Vec<&'a str>>> {
+    let mut all = Vec::new();
+    for line in headers.get_all(name) {
+        let line = line.to_str().map_err(|_| Problem::field(name, "is not ASCII"))?;
         // A proxy that compresses responses weakens their tags.
-        _ => unquoted(value.trim_start_matches("W/")).parse().ok().filter(|number| *number != 0).ok_or_else(
-            || Problem::field("If-Match", "must be the ETag of an earlier response, such as \"3\", or *"),
-        ),
-    };
-    single_text(headers, "If-Match")?.map(parse).transpose()
+        all.extend(line.split(',').map(|tag| unquoted(tag.trim().trim_start_matches("W/"))));
+    }
+    match all.len() {
+        0 => Ok(None),
+        1..=TAGS_MAX => Ok(Some(all)),
+        _ => Err(Problem::field(name, format!("has more than {TAGS_MAX} tags"))),
+    }
 }
 
-pub fn etag(number: u64) -> [(HeaderName, String); 1] {
-    [(ETAG, format!("\"{number}\""))]
+/// A tag in `If-Match`.
+#[derive(Clone, Copy)]
+pub struct Tag {
+    /// The revision or version; 0 for `*`.
+    pub number: u64,
+    /// A queue's tag also has this, because revisions start again in a new queue of the same name.
+    pub created_at_ms: Option<u64>,
+}
+
+pub fn if_match(headers: &HeaderMap) -> Result<Option<Vec<Tag>>> {
+    let parse = |text: &str| {
+        let (number, created) = text.split_once('-').map_or((text, None), |(one, other)| (one, Some(other)));
+        let number = if text == "*" { 0 } else { number.parse().ok().filter(|number| *number != 0)? };
+        Some(Tag { number, created_at_ms: created.map(str::parse).transpose().ok()? })
+    };
+    let invalid =
+        || Problem::field("If-Match", "must be the ETag of an earlier response, such as \"3\", or *");
+    let parse_all = |all: Vec<&str>| all.into_iter().map(|text| parse(text).ok_or_else(invalid)).collect();
+    tags(headers, "If-Match")?.map(parse_all).transpose()
+}
+
+/// Tries a conditional write with each tag, until one is current.
+pub async fn with_any<T, F: Future<Output = Result<T>>>(
+    tags: Vec<Tag>,
+    write: impl Fn(Tag) -> F,
+) -> Result<T> {
+    let mut result = Err(Problem::field("If-Match", "must not be empty"));
+    for tag in tags {
+        result = write(tag).await;
+        let is_stale =
+            |why: &Problem| matches!(why.reason(), Reason::RevisionChanged | Reason::PreconditionFailed);
+        if !result.as_ref().is_err_and(is_stale) {
+            break;
+        }
+    }
+    result
+}
+
+pub fn etag(tag: impl std::fmt::Display) -> [(HeaderName, String); 1] {
+    [(ETAG, format!("\"{tag}\""))]
 }
 
 /// The request's `Idempotency-Key`. A repeat has to have the same `parts`.

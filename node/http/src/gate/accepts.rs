@@ -1,8 +1,9 @@
 //! Rejects parameters, conditions and bodies that a route would ignore. `purge?dry_run=true` must not purge.
 
-use axum::body::HttpBody as _;
+use axum::body::{HttpBody as _, to_bytes};
 use axum::extract::Request;
 use axum::http::Method;
+use quorate_node::http::MESSAGE_TIMEOUT;
 
 use crate::extract::raw_message;
 use crate::problem::{Problem, Result};
@@ -45,10 +46,20 @@ impl Accepts {
         if !self.headers.iter().any(|known| known.starts_with("Quorate-")) {
             raw_message::reject_headers(request.headers())?;
         }
-        // Some clients send `{}` with every request.
-        if !self.has_body && request.body().size_hint().upper().is_none_or(|bytes| bytes > 2) {
-            return Err(Problem::invalid("this route takes no body"));
-        }
         Ok(())
+    }
+
+    pub(super) async fn check_body(&self, request: &mut Request) -> Result<()> {
+        // Some clients send `{}` with every request.
+        const IGNORED_BYTES: u64 = 2;
+        let is_ignored = match request.body().size_hint().upper() {
+            _ if self.has_body || matches!(*request.method(), Method::GET | Method::HEAD) => true,
+            Some(bytes) => bytes <= IGNORED_BYTES,
+            None => {
+                let read = to_bytes(std::mem::take(request.body_mut()), IGNORED_BYTES as usize);
+                matches!(tokio::time::timeout(MESSAGE_TIMEOUT, read).await, Ok(Ok(_)))
+            }
+        };
+        if is_ignored { Ok(()) } else { Err(Problem::invalid("this route takes no body")) }
     }
 }

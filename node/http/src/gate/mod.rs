@@ -10,7 +10,8 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, EXPECT, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, EXPECT,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
@@ -25,6 +26,7 @@ pub use origin::cors;
 
 /// Every node serves these itself, so they work without a leader.
 const LOCAL: [&str; 2] = ["/v1/cluster", "/v1/openapi.json"];
+const EVENT_STREAM: &str = "text/event-stream";
 
 #[derive(Clone)]
 pub struct Gate {
@@ -38,9 +40,14 @@ pub async fn pass(State(gate): State<Gate>, mut request: Request, next: Next) ->
         let problem = Problem::new(Reason::Overloaded, "this node's limit of client connections is reached");
         return ([(CONNECTION, "close")], problem).into_response();
     };
+    let accept = request.headers().get(ACCEPT).filter(|_| request.method() == Method::GET);
+    let wants_events = accept.is_some_and(|accept| accept == EVENT_STREAM);
     let mut response = gate.serve(request, next).await.unwrap_or_else(Problem::into_response);
     if let Some(reason) = response.extensions().get::<Reason>() {
         gate.node.service.meters().refused_call(reason.name());
+    }
+    if wants_events && response.status().is_server_error() {
+        response = Box::pin(as_event(response)).await;
     }
     // Responses hold users' data, which no browser may run or keep.
     let headers = response.headers_mut();
@@ -63,11 +70,15 @@ impl Gate {
         let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
         let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
-        accepts.map_or(Ok(()), |accepts| accepts.check(&request))?;
+        let is_local = LOCAL.contains(&path);
+        if let Some(accepts) = accepts {
+            accepts.check(&request)?;
+            accepts.check_body(&mut request).await?;
+        }
         if !self.node.is_follower() {
             return Ok(next.run(request).await);
         }
-        if LOCAL.contains(&path) {
+        if is_local {
             let (head, _) = request.into_parts();
             let response = next.clone().run(Request::from_parts(head.clone(), Body::empty())).await;
             // Only the leader can say that credentials are invalid.
@@ -98,6 +109,13 @@ impl Gate {
         origin::check_host(&self.node, request.headers())?;
         origin::check_origin(&self.node.settings.cors_origins, request.headers())
     }
+}
+
+/// `EventSource` reconnects after the end of a stream, but never after an error status.
+async fn as_event(problem: Response) -> Response {
+    let data = axum::body::to_bytes(problem.into_body(), SHORT_BYTES_MAX).await.unwrap_or_default();
+    let event = [b"retry: 1000\nevent: problem\ndata: ", data.trim_ascii(), b"\n\n"].concat();
+    ([(CONTENT_TYPE, EVENT_STREAM)], event).into_response()
 }
 
 /// A short response is read whole, so that a leader that dies halfway gives a problem and not half a body.

@@ -7,21 +7,27 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_node::http::SHORT_BYTES_MAX;
-use quorate_node::service::Service;
 use quorate_node::service::reason::Reason;
 use quorate_node::service::send_budget::Permit;
+use quorate_node::service::{Context, Service};
 use serde::Serialize;
 
 use crate::problem::{Problem, Result};
 
-pub fn large_json(service: &Service, value: &impl Serialize) -> Result<Response> {
+pub fn large_json(service: &Service, context: &Context, value: &impl Serialize) -> Result<Response> {
     let bytes =
         serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error.to_string()))?;
-    large(service, "application/json", bytes.into())
+    large(service, context, "application/json", bytes.into())
 }
 
-pub fn large(service: &Service, content_type: &'static str, bytes: Bytes) -> Result<Response> {
-    let permit = (bytes.len() > SHORT_BYTES_MAX).then(|| service.send_budget().try_acquire(bytes.len()));
+pub fn large(
+    service: &Service,
+    context: &Context,
+    content_type: &'static str,
+    bytes: Bytes,
+) -> Result<Response> {
+    let permit = (bytes.len() > SHORT_BYTES_MAX)
+        .then(|| service.send_budget().try_acquire(context.owner(), bytes.len()));
     Ok(reserved(content_type, bytes, permit.transpose()?))
 }
 

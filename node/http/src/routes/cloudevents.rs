@@ -13,9 +13,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use super::publish::to_queue;
 #[cfg(test)]
-use super::publish::{Published, Raw};
+use super::publish::Raw;
+use super::publish::{Published, to_queue};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
 use crate::extract::conditions::{single, single_text};
@@ -63,12 +63,17 @@ struct Batched<'a>(
         (CloudEvent = "application/cloudevents+json"),
         (Vec<CloudEvent> = "application/cloudevents-batch+json"),
         (Raw = "*/*"))),
-    responses((status = CREATED, description = "Stored.", body = Published))))]
+    responses((status = CREATED, description = "Stored.", body = Published),
+        (status = OK, description = "The batch was empty.", body = Published))))]
 async fn publish_events(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
     let messages = match body.media_type().as_str() {
         "application/cloudevents+json" => (vec![structured(parse_json(&body.bytes)?)?], false),
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_json(&body.bytes)?;
+            if events.is_empty() {
+                caller.service().declared_queue(&caller.context, &queue).await?;
+                return caller.large(&Published::Batch { receipts: Vec::new() });
+            }
             (events.into_iter().map(structured).collect::<Result<_>>()?, true)
         }
         other if other.starts_with("application/cloudevents") => {
@@ -83,12 +88,21 @@ fn binary(body: &MessagesBody) -> Result<Message> {
     let mut attributes = BTreeMap::new();
     for header in body.headers.keys().map(|name| name.as_str()) {
         let Some(name) = header.strip_prefix("ce-") else { continue };
-        let value = percent_encoding::percent_decode(single(&body.headers, header)?.unwrap_or_default());
+        let value = unquoted(single(&body.headers, header)?.unwrap_or_default());
+        let value = percent_encoding::percent_decode(&value);
         let value = value.decode_utf8().map_err(|_| Problem::field(header, "is not valid UTF-8"))?;
         attributes.insert(name.to_owned(), value.into_owned());
     }
     let content_type = single_text(&body.headers, "Content-Type")?.unwrap_or_default();
     message(attributes, content_type.into(), body.bytes.clone())
+}
+
+/// The content of a quoted string (RFC 9110), or any other value as it is.
+fn unquoted(value: &[u8]) -> Vec<u8> {
+    let [b'"', inner @ .., b'"'] = value else { return value.into() };
+    let mut bytes = inner.iter().copied();
+    std::iter::from_fn(|| bytes.next().and_then(|it| if it == b'\\' { bytes.next() } else { Some(it) }))
+        .collect()
 }
 
 fn structured(Structured(members): Structured<'_>) -> Result<Message> {
@@ -138,8 +152,8 @@ fn message(attributes: BTreeMap<String, String>, content_type: String, body: Byt
     if required("specversion")? != "1.0" {
         return Err(Problem::field("specversion", "must be 1.0"));
     }
-    // A source is a URI reference and has no spaces, so the pair is unambiguous.
-    let mut id = format!("{} {}", required("source")?, required("id")?);
+    // With its spaces escaped, as a URI reference has them, the source ends at the first space.
+    let mut id = format!("{} {}", required("source")?.replace(' ', "%20"), required("id")?);
     if id.len() > MESSAGE_ID_BYTES_MAX {
         id = quorate_raft::hex(&Sha256::digest(&id));
     }

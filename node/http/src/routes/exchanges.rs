@@ -25,6 +25,8 @@ struct Exchange {
     /// The exchange for messages that match no binding.
     #[serde(skip_serializing_if = "Option::is_none")]
     alternate: Option<String>,
+    /// Whether it delays messages by their `x-delay` header.
+    delays: bool,
     labels: BTreeMap<String, String>,
 }
 
@@ -48,6 +50,9 @@ struct Binding {
     headers: BTreeMap<String, Option<String>>,
     /// Whether one matching header is enough.
     match_any: bool,
+    /// They distinguish bindings that route alike.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    labels: BTreeMap<String, String>,
 }
 
 #[derive(Serialize)]
@@ -83,9 +88,9 @@ fn labels(labels: Vec<Label>) -> BTreeMap<String, String> {
 async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
     let (mut found, cursor) = caller.service().bindings(&caller.context, which, &[]).await?;
     found.sort_by(|a, b| (&a.source, &a.target, &a.key).cmp(&(&b.source, &b.target, &b.key)));
-    let shown = |command::Binding { source, target, to_exchange, key, headers, match_any }| {
+    let shown = |command::Binding { source, target, to_exchange, key, headers, match_any, labels: own }| {
         let headers = headers.into_iter().map(|rule| (rule.name, rule.value)).collect();
-        Binding { source, target, to_exchange, key, headers, match_any }
+        Binding { source, target, to_exchange, key, headers, match_any, labels: labels(own) }
     };
     Ok(Bindings { bindings: found.into_iter().map(shown).collect(), more: !cursor.is_empty() })
 }
@@ -100,6 +105,7 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
         kind: format!("{:?}", one.kind()).to_lowercase(),
         auto_delete: one.auto_delete,
         internal: one.internal,
+        delays: one.delays,
         alternate: unless_default(one.alternate),
         labels: labels(one.labels),
     };

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use super::publish::Raw;
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
-use crate::extract::conditions::{etag, idempotency, if_match, replayed, single_text};
+use crate::extract::conditions::{etag, idempotency, if_match, replayed, single_text, tags, with_any};
 use crate::extract::{Caller, Path, Query, RawBody};
 use crate::json::values::{Time, text_or_base64};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] = routes![list_keys, get_key, put_key, delete_key];
+pub const ROUTES: &[Route] = routes![list_keys, delete_keys, get_key, put_key, delete_key];
 
 /// A key with its value. It has one of `value` and `value_base64`.
 #[derive(Serialize)]
@@ -77,6 +77,38 @@ async fn list_keys(caller: Caller, Query(query): Query<KeysQuery>) -> Result<Res
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::IntoParams))]
 #[cfg_attr(test, into_params(parameter_in = Query))]
+struct Prefix {
+    /// Deletes the keys that begin with this.
+    #[cfg_attr(test, param(min_length = 1))]
+    prefix: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct Deleted {
+    /// How many keys were deleted.
+    deleted: u64,
+    /// Whether there may be more. Repeat the request then.
+    more: bool,
+}
+
+/// Delete keys by prefix
+///
+/// It is not atomic, and one request deletes a limited number of keys. Schedules and AMQP policies stay.
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/kv", tag = "kv", params(Prefix),
+    responses((status = OK, description = "What was deleted.", body = Deleted))))]
+async fn delete_keys(caller: Caller, Query(Prefix { prefix }): Query<Prefix>) -> Result<Json<Deleted>> {
+    // An unset shell variable must not delete everything.
+    if prefix.is_empty() {
+        return Err(Problem::field("prefix", "must not be empty"));
+    }
+    let (deleted, more) = caller.service().delete_keys(&caller.context, &prefix).await?;
+    Ok(Json(Deleted { deleted, more }))
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 struct Watch {
     /// Waits until the key's version is not this one; 0 waits for it to exist.
     version: Option<u64>,
@@ -89,17 +121,27 @@ struct Watch {
 ///
 /// The key may contain slashes. If it does not exist, the reason is `UNKNOWN_KEY`.
 #[cfg_attr(test, utoipa::path(get, path = "/v1/kv/{*key}", tag = "kv", params(Watch),
-    responses((status = OK, description = "The key.", body = Entry))))]
+    responses((status = OK, description = "The key.", body = Entry),
+        (status = NOT_MODIFIED, description = "`If-None-Match` has the key's ETag."))))]
 async fn get_key(
     caller: Caller,
     Path(key): Path<String>,
     Query(watch): Query<Watch>,
-) -> Result<impl IntoResponse> {
+    headers: HeaderMap,
+) -> Result<Response> {
     let (version, wait_ms) = (watch.version.unwrap_or(0), watch.wait_ms.unwrap_or(0));
+    let _counted = if wait_ms > 0 { caller.count_connection()? } else { Vec::new() };
     let (found, _) = caller.service().await_key(&caller.context, key.clone(), version, wait_ms).await?;
     let found =
         found.ok_or_else(|| Problem::new(Reason::UnknownKey, format!("key {key:?} does not exist")))?;
-    Ok((etag(found.version), caller.large(&shown(found))?))
+    let has_tag = |all: Vec<&str>| all.iter().any(|tag| *tag == "*" || tag.parse() == Ok(found.version));
+    if tags(&headers, "If-Match")?.map(has_tag) == Some(false) {
+        return Err(Problem::new(Reason::PreconditionFailed, "the key has another version"));
+    }
+    if tags(&headers, "If-None-Match")?.is_some_and(has_tag) {
+        return Ok((StatusCode::NOT_MODIFIED, etag(found.version)).into_response());
+    }
+    Ok((etag(found.version), caller.large(&shown(found))?).into_response())
 }
 
 #[cfg(test)]
@@ -107,7 +149,7 @@ async fn get_key(
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
 struct Conditions {
-    /// Writes only if the key's version is this ETag.
+    /// Writes only if the key's version is one of these ETags; `*`: only if the key exists.
     #[param(rename = "If-Match", nullable = false)]
     version: Option<String>,
     /// `*`: writes only if the key does not exist.
@@ -161,13 +203,32 @@ async fn delete_key(
 }
 
 async fn write(caller: &Caller, headers: &HeaderMap, put: Put) -> Result<Transacted> {
-    let version = match (if_match(headers)?, single_text(headers, "If-None-Match")?) {
-        (Some(0), _) => return Err(Problem::field("If-Match", "must be the key's version, not *")),
-        (version, None) => version,
-        (None, Some("*")) => Some(0),
-        _ => return Err(Problem::field("If-None-Match", "must be *, and cannot be combined with If-Match")),
-    };
-    let options = format!("kv {version:?} {} {}", put.delete, put.ttl_ms);
+    match (if_match(headers)?, single_text(headers, "If-None-Match")?) {
+        (Some(tags), None) => with_any(tags, |tag| write_if_match(caller, headers, &put, tag.number)).await,
+        (None, None) => write_at(caller, headers, put, None, "None").await,
+        (None, Some("*")) => write_at(caller, headers, put, Some(0), "Some(0)").await,
+        _ => Err(Problem::field("If-None-Match", "must be *, and cannot be combined with If-Match")),
+    }
+}
+
+async fn write_if_match(caller: &Caller, headers: &HeaderMap, put: &Put, version: u64) -> Result<Transacted> {
+    if version != 0 {
+        return write_at(caller, headers, put.clone(), Some(version), &format!("Some({version})")).await;
+    }
+    let (found, _) = caller.service().keys(&caller.context, std::slice::from_ref(&put.key)).await?;
+    // No key has the highest version. A repeat with an idempotency key still gets its first result.
+    write_at(caller, headers, put.clone(), Some(found.first().map_or(u64::MAX, |it| it.version)), "*").await
+}
+
+/// `condition` stands for the request's condition in the fingerprint of its idempotency key.
+async fn write_at(
+    caller: &Caller,
+    headers: &HeaderMap,
+    put: Put,
+    version: Option<u64>,
+    condition: &str,
+) -> Result<Transacted> {
+    let options = format!("kv {condition} {} {}", put.delete, put.ttl_ms);
     let once = idempotency(caller, headers, [options.as_bytes(), put.key.as_bytes(), &put.value])?;
     let condition =
         version.map(|version| Condition::Version(RequireVersion { key: put.key.clone(), version }));

@@ -276,7 +276,7 @@ async fn download_body(caller: Caller, Path((queue, position)): Place) -> Result
     // Never the publisher's content type, which could make a browser run the body.
     Ok((
         [(CONTENT_DISPOSITION, "attachment")],
-        respond::large(caller.service(), "application/octet-stream", body)?,
+        respond::large(caller.service(), &caller.context, "application/octet-stream", body)?,
     ))
 }
 

@@ -4,12 +4,14 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use quorate_machine::command;
 use quorate_machine::read::NamespaceInfo;
+use quorate_node::service::namespaces::NewQuotas;
 use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::if_match;
+use crate::extract::conditions::{if_match, with_any};
 use crate::extract::{After, Caller, JsonBody, Path, Query};
+use crate::json::values::unless_default;
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
@@ -26,6 +28,12 @@ struct Quotas {
     bytes: u64,
     messages_per_second: u64,
     connections: u64,
+    /// Keys in the key-value store; 0 means 1,000,000. If it is absent, an update keeps it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<u64>,
+    /// Idempotency keys; 0 means 100,000,000. If it is absent, an update keeps it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency_keys: Option<u64>,
 }
 
 /// A namespace and what it holds.
@@ -40,8 +48,9 @@ struct Namespace {
     subscriptions: u64,
     consumers: u64,
     producers: u64,
-    /// Keys in its key-value store, and idempotency keys.
+    /// Keys in its key-value store.
     keys: u64,
+    idempotency_keys: u64,
     bytes: u64,
 }
 
@@ -54,11 +63,33 @@ struct Namespaces {
 }
 
 fn shown(info: NamespaceInfo) -> Namespace {
-    let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } =
+    let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
         info.quotas;
-    let quotas = Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections };
+    let [keys, idempotency_keys] = [info.quotas.keys, info.quotas.idempotency_keys].map(unless_default);
+    let quotas = Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        keys,
+        idempotency_keys,
+    };
+    let idempotency_keys = info.idempotency_keys;
     let NamespaceInfo { name, revision, queues, subscriptions, consumers, producers, keys, bytes, .. } = info;
-    Namespace { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes }
+    Namespace {
+        name,
+        revision,
+        quotas,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        idempotency_keys,
+        bytes,
+    }
 }
 
 /// List namespaces
@@ -79,14 +110,27 @@ async fn put_namespace(
     headers: HeaderMap,
     JsonBody(given): JsonBody<Quotas>,
 ) -> Result<StatusCode> {
-    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = given;
-    let quotas =
-        command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections };
-    let Some(revision) = if_match(&headers)? else {
+    let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } = given;
+    let others = command::Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..Default::default()
+    };
+    let quotas = NewQuotas { others, keys: given.keys, idempotency_keys: given.idempotency_keys };
+    let Some(tags) = if_match(&headers)? else {
         caller.service().create_namespace(&caller.context, name, quotas).await?;
         return Ok(StatusCode::CREATED);
     };
-    caller.service().update_namespace(&caller.context, &name, quotas, revision).await?;
+    let (service, context, name) = (caller.service(), &caller.context, &name);
+    with_any(
+        tags,
+        |tag| async move { Ok(service.update_namespace(context, name, quotas, tag.number).await?) },
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -4,12 +4,13 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use quorate_machine::command::{CreateQueue, UpdateQueue};
+use quorate_node::service::reason::Reason;
 use serde::Serialize;
 
 use super::subscriptions::{self, Subscription};
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::{etag, if_match};
+use crate::extract::conditions::{Tag, etag, if_match, with_any};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::QueueSettings;
 use crate::json::values::Time;
@@ -24,7 +25,7 @@ pub const ROUTES: &[Route] = routes![show_queue, put_queue, delete_queue, purge_
 struct Queue {
     name: String,
     created_at: Time,
-    /// Grows with every change of the settings. It is also the ETag.
+    /// Grows with every change of the settings. `If-Match` takes it as well as the ETag.
     revision: u64,
     settings: QueueSettings,
     subscriptions: Vec<Subscription>,
@@ -37,6 +38,7 @@ struct Queue {
 async fn shown(caller: &Caller, name: &str) -> Result<Response> {
     let (queue, _) = caller.service().queue(&caller.context, name).await?;
     let (warnings, forwarded_from) = caller.service().check_queue(&caller.context, name).await?;
+    let tag = etag(format!("{}-{}", queue.revision, queue.created_at_ms));
     let queue = Queue {
         created_at: Time(queue.created_at_ms),
         revision: queue.revision,
@@ -46,7 +48,7 @@ async fn shown(caller: &Caller, name: &str) -> Result<Response> {
         warnings,
         forwarded_from,
     };
-    Ok((etag(queue.revision), Json(queue)).into_response())
+    Ok((tag, Json(queue)).into_response())
 }
 
 /// Show a queue
@@ -78,10 +80,9 @@ async fn put_queue(
                 Problem::invalid("an update cannot change the settings of the queue's subscription");
             return Err(problem.action("use PUT /v1/queues/{queue}/subscriptions/default with If-Match"));
         }
-        Some(revision) => {
-            let update =
-                UpdateQueue { name: name.clone(), queue, revision, routes, ..UpdateQueue::default() };
-            caller.service().update_queue(&caller.context, update).await?;
+        Some(tags) => {
+            let new = UpdateQueue { name: name.clone(), queue, routes, ..UpdateQueue::default() };
+            with_any(tags, |tag| update(&caller, new.clone(), tag)).await?;
             false
         }
         None => {
@@ -92,6 +93,18 @@ async fn put_queue(
         }
     };
     Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, shown(&caller, &name).await?))
+}
+
+async fn update(caller: &Caller, new: UpdateQueue, tag: Tag) -> Result<u64> {
+    if let Some(created_at_ms) = tag.created_at_ms
+        && caller.service().queue(&caller.context, &new.name).await?.0.created_at_ms != created_at_ms
+    {
+        return Err(Problem::new(
+            Reason::RevisionChanged,
+            "the ETag is of a deleted queue with the same name",
+        ));
+    }
+    Ok(caller.service().update_queue(&caller.context, UpdateQueue { revision: tag.number, ..new }).await?)
 }
 
 /// Delete a queue and its messages

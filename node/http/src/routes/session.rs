@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::http::header::SET_COOKIE;
-use axum::http::{HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::IntoResponse;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -56,8 +56,14 @@ async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
 }
 
 /// Without `Path`, it applies to `/v1` under whatever prefix a proxy adds.
-fn cookie(caller: &Caller, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
-    let secure = if caller.node.is_encrypted { "; Secure" } else { "" };
+fn cookie(caller: &Caller, headers: &HeaderMap, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
+    // Only a proxy may have TLS.
+    let says_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
+    let secure = if caller.node.is_encrypted || says_https("origin") || says_https("x-forwarded-proto") {
+        "; Secure"
+    } else {
+        ""
+    };
     [(SET_COOKIE, format!("{SESSION_COOKIE}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"))]
 }
 
@@ -67,7 +73,7 @@ fn cookie(caller: &Caller, value: &str, seconds: u64) -> [(HeaderName, String); 
 /// requests that also have an `X-Requested-With` header.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/session", tag = "users",
     responses((status = NO_CONTENT, description = "The cookie is set."))))]
-async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
+async fn log_in(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse> {
     let token = match (&caller.credentials, caller.context.principal()) {
         (Credentials::Token(token), _) => token.clone(),
         (Credentials::Password(..), Principal::User(user)) => {
@@ -80,7 +86,7 @@ async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
     if value.len() > COOKIE_BYTES_MAX {
         return Err(Problem::invalid("the token is too long for a cookie; log in with a password"));
     }
-    Ok((StatusCode::NO_CONTENT, cookie(&caller, &value, LIFETIME_SECONDS)))
+    Ok((StatusCode::NO_CONTENT, cookie(&caller, &headers, &value, LIFETIME_SECONDS)))
 }
 
 /// End a browser session
@@ -88,12 +94,12 @@ async fn log_in(caller: Caller) -> Result<impl IntoResponse> {
 /// Clears the cookie, and revokes its token if a login with a password created it.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/session", tag = "users",
     responses((status = NO_CONTENT, description = "The cookie is cleared."))))]
-async fn log_out(caller: Caller) -> Result<impl IntoResponse> {
+async fn log_out(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse> {
     if let Principal::User(user) = caller.context.principal()
         && user.until_ms != 0
         && matches!(&user.by, Proof::Token(name) if name.starts_with(SESSION_PREFIX))
     {
         caller.service().revoke_own_token(&caller.context).await?;
     }
-    Ok((StatusCode::NO_CONTENT, cookie(&caller, "", 0)))
+    Ok((StatusCode::NO_CONTENT, cookie(&caller, &headers, "", 0)))
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
-use crate::extract::conditions::{etag, if_match};
+use crate::extract::conditions::{etag, if_match, with_any};
 use crate::extract::{Caller, JsonBody, Path};
 use crate::json::settings::SubscriptionSettings;
 use crate::json::stats::Stats;
@@ -118,10 +118,16 @@ async fn put_subscription(
         Some(_) if given.start.is_some() => {
             return Err(Problem::field("start", "applies only to a new subscription; use seek"));
         }
-        Some(revision) => {
-            let update =
-                UpdateSub { queue, name, settings, filter, revision, forward, ..UpdateSub::default() };
-            caller.service().update_sub(&caller.context, update).await?;
+        Some(tags) => {
+            let (new, caller) =
+                (&UpdateSub { queue, name, settings, filter, forward, ..UpdateSub::default() }, &caller);
+            with_any(tags, |tag| async move {
+                Ok(caller
+                    .service()
+                    .update_sub(&caller.context, UpdateSub { revision: tag.number, ..new.clone() })
+                    .await?)
+            })
+            .await?;
             false
         }
         None => {

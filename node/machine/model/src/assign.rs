@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use quorate_machine::command::Order;
+use quorate_machine::command::{Order, Role};
 use quorate_machine::effect::Effect;
 use quorate_machine::tables::EventKind;
 use quorate_machine::work::Kind;
 
 use crate::naive::{At, Consumer, Naive, Queue, Sub, take_first};
 
-/// A consumer and its credit, in messages and bytes.
-type Credited = (u64, usize, u64);
+/// A consumer, its credit in messages and bytes, and its priority.
+type Credited = (u64, usize, u64, i32);
 
 /// The bytes of each message of a queue, by position.
 type Sizes = BTreeMap<u64, u64>;
@@ -26,6 +26,17 @@ impl Queue {
 }
 
 impl Naive {
+    /// Call before a publish. Limits on ready messages leave room for what consumers would take.
+    pub(crate) fn note_free_credit(&mut self) {
+        for queue in self.queues.values_mut().filter(|queue| queue.declared.options.ready_limit.is_some()) {
+            let sizes = queue.sizes();
+            for sub in queue.subs.values_mut() {
+                let free = sub.credited(&self.consumers).into_iter().map(|one| sub.free(&sizes, one) as u64);
+                sub.free_credit = if sub.is_paused { 0 } else { free.sum() };
+            }
+        }
+    }
+
     /// Hands out what can be handed out, in every subscription; if the machine says that it stopped before,
     /// only so much.
     pub(crate) fn assign_all(&mut self) {
@@ -47,17 +58,7 @@ impl Naive {
             let sizes = queue.sizes();
             for sub in queue.subs.values_mut() {
                 sub.counts_leases = !self.is_before_exchanges;
-                // Who has not followed gets nothing.
-                let credit = |id: &u64, row: &Consumer| match sub.following.contains_key(id) {
-                    true => 0,
-                    false => row.credit as usize,
-                };
-                let consumers: Vec<Credited> = self
-                    .consumers
-                    .iter()
-                    .filter(|(_, row)| (row.queue, row.sub) == (queue.id, sub.id))
-                    .map(|(id, row)| (*id, credit(id, row), row.credit_bytes))
-                    .collect();
+                let consumers = sub.credited(&self.consumers);
                 let mut left = given.get(&(queue.id, sub.id)).copied().unwrap_or(u64::MAX);
                 if !sub.is_paused {
                     sub.assign(&sizes, &consumers, self.now_ms, &mut left, &mut self.effects);
@@ -71,6 +72,17 @@ impl Naive {
 }
 
 impl Sub {
+    /// Its consumers. One that is on standby, or has not followed it yet, has no credit.
+    fn credited(&self, all: &BTreeMap<u64, Consumer>) -> Vec<Credited> {
+        let own = || all.iter().filter(|(_, row)| (row.queue, row.sub) == (self.queue, self.id));
+        let active = own().find(|(_, row)| row.role != Role::Passive).map(|(id, _)| id);
+        let credit = |id: &u64, row: &Consumer| {
+            let is_standby = self.single_active && row.role != Role::Passive && Some(id) != active;
+            if is_standby || self.following.contains_key(id) { 0 } else { row.credit as usize }
+        };
+        own().map(|(id, row)| (*id, credit(id, row), row.credit_bytes, row.priority)).collect()
+    }
+
     fn assign(
         &mut self,
         sizes: &Sizes,
@@ -99,7 +111,7 @@ impl Sub {
         }
         let mut consumers = consumers.to_vec();
         if self.has_suspects() {
-            let first = consumers.iter().take(16).position(|(_, credit, _)| *credit > 0);
+            let first = consumers.iter().take(16).position(|(_, credit, ..)| *credit > 0);
             first.map(|first| consumers.remove(first));
         }
         let consumers = &consumers[..];
@@ -114,7 +126,7 @@ impl Sub {
     }
 
     /// How many more messages a consumer may have, if they are not too long.
-    fn free(&self, sizes: &Sizes, (consumer, credit, credit_bytes): Credited) -> usize {
+    fn free(&self, sizes: &Sizes, (consumer, credit, credit_bytes, _): Credited) -> usize {
         let held = self.held(consumer);
         let bytes: u64 = held.iter().map(|position| sizes[position]).sum();
         let has_a_suspect = held.iter().any(|position| self.row(*position).is_suspect());
@@ -174,7 +186,7 @@ impl Sub {
     /// before others.
     fn next_suspect(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
         let suspect = self.on_offer().into_iter().find(|position| self.row(*position).is_suspect())?;
-        let first = consumers.iter().take(16).find(|(_, credit, _)| *credit > 0);
+        let first = consumers.iter().take(16).find(|(_, credit, ..)| *credit > 0);
         let others = self.waiting(sizes, consumers).into_iter().take(16);
         let mut all = first.copied().into_iter().chain(others);
         let idle = all.find(|one| self.free(sizes, *one) > 0 && self.held(one.0).is_empty())?;
@@ -201,7 +213,9 @@ impl Sub {
     ) -> bool {
         let mut offered = self.on_offer();
         offered.retain(|position| !self.row(*position).is_suspect());
-        let waiting = self.waiting(sizes, consumers);
+        let mut waiting = self.waiting(sizes, consumers);
+        let highest = waiting.iter().map(|(.., priority)| *priority).max();
+        waiting.retain(|(.., priority)| Some(*priority) == highest);
         if offered.is_empty() || waiting.is_empty() {
             return false;
         }

@@ -55,7 +55,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
             // Who had not followed, not ended, or not got everything, may have left by itself.
-            (1 | 2 | 8 | 9 | 10 | 14 | 15, _) | (_, None) => naive.unswept = true,
+            (1 | 2 | 8 | 9 | 10 | 14..=16, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // A subscription that is behind, a consumer that leaves, and what is not handed out yet the model
             // knows of itself.
@@ -78,6 +78,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         (is_behind, "of a subscription that is behind"),
         (!naive.leaving.is_empty(), "of consumers that leave"),
         (!naive.unassigned.is_empty(), "of what is to be handed out"),
+        (!naive.over_limit().is_empty(), "of what is over a limit"),
         (!naive.unsent.is_empty(), "of what is to be forwarded"),
     ];
     let left: Vec<&str> = left.iter().filter(|(is_left, _)| *is_left).map(|(_, what)| *what).collect();
@@ -227,6 +228,7 @@ fn namespaces(store: &impl Read, naive: &Naive) -> Same {
         let name = &found.name;
         let space = naive.space(name).map_err(|refusal| refusal.to_string())?;
         same("a namespace", &(found.revision, found.quotas), &(space.revision, space.quotas))?;
+        same("keys", &(found.keys, found.idempotency_keys), &naive.keys_in(name))?;
         let NamespaceInfo { queues, subscriptions, consumers, producers, .. } = found;
         let held = Held { queues, subscriptions, consumers, producers };
         same(&format!("what {name} has"), &held, &naive.held_in(name, space.id))?;

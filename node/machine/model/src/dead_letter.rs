@@ -3,13 +3,12 @@
 use quorate_machine::command::DeadLetter;
 use quorate_machine::limits::{DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
 use quorate_machine::message::{Header, Message};
-use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
 
 use crate::forward::Sent;
 use crate::given_up::Unsent;
 use crate::naive::{self, Naive};
-use crate::namespaces::{parts, path};
+use crate::namespaces::parts;
 
 const DEATH: &str = "quorate-death";
 const KEY: &str = "quorate-routing-key";
@@ -92,21 +91,7 @@ impl Naive {
             Err(why) => return Sent::Dropped(why),
         };
         let namespace = parts(&one.to).0;
-        let send = |model: &mut Self, queue: &String| {
-            let entry = if to.exchange.is_empty() { queue } else { &to.exchange };
-            if !owners.iter().any(|owner| model.may_pass(*owner, namespace, &one.source, entry)) {
-                Sent::Blocked(Blocked::NotPermitted)
-            } else if visited.contains(queue) {
-                Sent::Dropped("it came from there")
-            } else {
-                model.store_dead_letter((namespace, queue), &copy)
-            }
-        };
         let is_here = self.space(namespace).is_ok_and(|space| space.id == one.namespace);
-        if let Some(queue) = &one.only {
-            let exists = is_here && self.queue(namespace, queue).is_ok();
-            return if exists { send(self, queue) } else { Sent::Blocked(Blocked::NoQueue) };
-        }
         let reached = self.reached(namespace, &copy, true);
         if reached.is_empty() || !is_here {
             let is_bound = self
@@ -121,31 +106,35 @@ impl Naive {
                 Sent::Blocked(Blocked::Unroutable)
             };
         }
-        let mut result = Sent::HandedOn;
+        let is_permitted = |model: &Self, queue: &String| {
+            let entry = if to.exchange.is_empty() { queue } else { &to.exchange };
+            owners.iter().any(|owner| model.topology_may_pass(*owner, namespace, &one.source, entry))
+        };
+        if self.has_outboxes && !reached.iter().all(|queue| is_permitted(self, queue)) {
+            return Sent::Blocked(Blocked::NotPermitted);
+        }
+        let copy = [self.delayed(namespace, copy)];
+        let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
+        let (mut result, mut room) = (Sent::HandedOn, if is_behind { 0 } else { self.copies_at_once() });
         for queue in reached {
-            let own = Unsent { only: Some(queue.clone()), ..one.clone() };
-            let is_behind = self.has_outboxes && self.outbox_of(&own).is_some();
-            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { send(self, &queue) } {
-                Sent::Blocked(why) if self.has_outboxes => self.postpone(own, why),
-                sent => {
-                    result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped)
-                }
+            let sent = if !is_permitted(self, &queue) {
+                Sent::Blocked(Blocked::NotPermitted)
+            } else if visited.contains(&queue) {
+                Sent::Dropped("it came from there")
+            } else if !self.has_outboxes {
+                self.store_or_drop(one, &queue, &copy[0])
+            } else if room == 0 {
+                self.postpone(one.routed_to(&queue, &copy), Blocked::Unspecified);
+                Sent::HandedOn
+            } else {
+                room -= 1;
+                self.resume(&one.routed_to(&queue, &copy))
+            };
+            if sent != Sent::HandedOn {
+                result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped);
             }
         }
         result
-    }
-
-    fn store_dead_letter(&mut self, to: (&str, &str), copy: &Message) -> Sent {
-        match self.deliver(to, std::slice::from_ref(copy)) {
-            Ok(placed) => {
-                let last = self.queues.get_mut(&path(to.0, to.1)).and_then(|queue| queue.messages.last_mut());
-                last.expect("the copy, or its duplicate").was_forwarded |= !placed[0].duplicate;
-                Sent::Stored
-            }
-            Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
-            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
-            Err(_) => Sent::Blocked(Blocked::Full),
-        }
     }
 
     /// Only an AMQP queue without `at-least-once` does, and only if the exchange exists and has no binding.

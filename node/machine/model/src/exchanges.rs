@@ -8,8 +8,10 @@ use quorate_machine::command::{
     Bind, Binding, DeclareExchange, Exchange, ExchangeKind as Kind, Permission, RemoveExchange, Resource,
     Tolerance, Transact,
 };
+use quorate_machine::limits::DELAY_MS_MAX;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Placed, PositionRun, Refusal, Reply, Transacted};
+use quorate_terms::routing::{DEATH_HEADER, Death, MORE_HEADERS_HEADER, unpack_headers};
 
 use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
@@ -18,7 +20,7 @@ use crate::namespaces::path;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     /// By name.
-    pub exchanges: BTreeMap<String, (Exchange, u64)>,
+    pub exchanges: BTreeMap<String, (Exchange, Vec<u64>)>,
     /// In no order.
     pub bindings: Vec<(Binding, Vec<u64>)>,
 }
@@ -26,8 +28,8 @@ pub struct Topology {
 impl Default for Topology {
     fn default() -> Self {
         let all = [("direct", 0), ("fanout", 1), ("topic", 2), ("headers", 3), ("match", 3)];
-        let all =
-            all.map(|(name, kind)| (format!("amq.{name}"), (Exchange { kind, ..Exchange::default() }, 0)));
+        let all = all
+            .map(|(name, kind)| (format!("amq.{name}"), (Exchange { kind, ..Exchange::default() }, vec![0])));
         Self { exchanges: all.into(), bindings: Vec::new() }
     }
 }
@@ -67,11 +69,27 @@ fn is_topic(pattern: &[&str], key: &[&str]) -> bool {
     }
 }
 
-fn is_match(kind: Kind, binding: &Binding, message: &Message) -> bool {
-    let found = binding
-        .headers
-        .iter()
-        .filter(|rule| message.values(&rule.name).any(|value| rule.value.is_none() || value == rule.value()));
+/// The headers that bindings see. Since version 6, those include packed ones and the summary of deaths.
+fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
+    let mut all: Vec<_> =
+        message.headers.iter().map(|one| (one.name.as_bytes(), Some(&one.value[..]))).collect();
+    if has_outboxes {
+        all.extend(message.values(MORE_HEADERS_HEADER).flat_map(|packed| unpack_headers(packed)));
+        let deaths: Vec<_> = message.values(DEATH_HEADER).filter_map(|value| Death::parse(value)).collect();
+        for (name, value) in Death::summary(&deaths) {
+            all.retain(|(other, _)| *other != name.as_bytes());
+            all.push((name.as_bytes(), Some(value.as_bytes())));
+        }
+    }
+    all
+}
+
+fn is_match(kind: Kind, binding: &Binding, message: &Message, has_outboxes: bool) -> bool {
+    let all = headers_of(message, has_outboxes);
+    let found = binding.headers.iter().filter(|rule| {
+        let mut named = all.iter().filter(|(name, _)| *name == rule.name.as_bytes());
+        named.any(|(_, value)| rule.value.is_none() || *value == Some(rule.value().as_bytes()))
+    });
     match kind {
         Kind::Fanout => true,
         Kind::Direct => message.routing_keys().iter().any(|key| *key == binding.key),
@@ -86,7 +104,22 @@ impl Naive {
     }
 
     pub(crate) fn declare_exchange(&mut self, command: &DeclareExchange) -> Outcome {
-        let new = (command.exchange.clone(), self.owner);
+        let new = (command.exchange.clone(), vec![self.owner]);
+        if command.replace {
+            self.topology(&command.namespace)?.get(&command.name)?;
+            if Topology::default().get(&command.name).is_ok() {
+                return Err(invalid("name"));
+            }
+            let (old, owners) = self.topology(&command.namespace)?.exchanges[&command.name].clone();
+            let owners = match old.alternate == new.0.alternate {
+                true if owners == [0] => owners,
+                true => self.with_owners(&owners),
+                false => new.1,
+            };
+            let changed = Exchange { alternate: new.0.alternate, labels: new.0.labels, ..old };
+            self.topology(&command.namespace)?.exchanges.insert(command.name.clone(), (changed, owners));
+            return Ok(Reply::Done);
+        }
         self.topology(&command.namespace)?.exchanges.entry(command.name.clone()).or_insert(new);
         Ok(Reply::Done)
     }
@@ -107,20 +140,27 @@ impl Naive {
     pub(crate) fn bind(&mut self, Bind { namespace, binding, remove }: &Bind) -> Outcome {
         let queue = self.queue(namespace, &binding.target).map(drop);
         let before = self.topology(namespace)?.bindings.iter().find(|(one, _)| one == binding).cloned();
+        let (space, is_new) = (self.space(namespace)?.id, before.is_none());
         let owners = self.with_owners(&before.map(|(_, owners)| owners).unwrap_or_default());
+        let twin = (space, Binding { labels: Vec::new(), ..binding.clone() });
+        let has_old_twin = self.old_bindings.contains(&twin);
         let topology = self.topology(namespace)?;
         if *remove {
-            topology.unbind(|one| one == binding);
+            topology.unbind(|one| one == binding || has_old_twin && *one == twin.1);
             return Ok(Reply::Done);
         }
         topology.get(&binding.source)?;
-        if binding.to_exchange {
-            topology.get(&binding.target).map(drop)?
-        } else {
-            queue?
+        if !binding.to_exchange {
+            queue?;
+        } else if topology.get(&binding.target)?.delays {
+            return Err(invalid("target"));
         }
         topology.bindings.retain(|(one, _)| one != binding);
         topology.bindings.push((binding.clone(), owners));
+        if is_new {
+            self.old_bindings.retain(|(of, one)| (*of, one) != (space, binding));
+            self.old_bindings.extend((!self.has_outboxes).then_some(twin));
+        }
         Ok(Reply::Done)
     }
 
@@ -128,6 +168,27 @@ impl Naive {
     pub(crate) fn may_pass(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
         self.may(owner, namespace, &[Permission::Peek, Permission::Consume], (Resource::Queue, from))
             && self.may(owner, namespace, &[Permission::Publish], (Resource::Queue, to))
+    }
+
+    /// The same for a dead-letter or alternate exchange.
+    pub(crate) fn topology_may_pass(&self, owner: u64, namespace: &str, from: &str, to: &str) -> bool {
+        self.topology_may(owner, namespace, &[Permission::Peek, Permission::Consume], from)
+            && self.topology_may(owner, namespace, &[Permission::Publish], to)
+    }
+
+    /// A message with the delay that its exchange gives it.
+    pub(crate) fn delayed(&mut self, namespace: &str, message: Message) -> Message {
+        let delays = self
+            .topology(namespace)
+            .is_ok_and(|all| all.get(&message.exchange()).is_ok_and(|one| one.delays));
+        let given = headers_of(&message, true).into_iter().filter(|(name, _)| *name == b"x-delay");
+        let text = String::from_utf8_lossy(given.filter_map(|(_, value)| value).min().unwrap_or_default());
+        match text.split('.').next().and_then(|whole| whole.parse::<u64>().ok()) {
+            Some(ms @ 1..) if delays && message.deliver_at_ms == 0 => {
+                Message { delay_ms: ms.min(DELAY_MS_MAX), ..message }
+            }
+            _ => message,
+        }
     }
 
     /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.
@@ -148,23 +209,31 @@ impl Naive {
             queues.extend(message.routing_keys().iter().map(ToString::to_string));
         }
         // No path is longer than there are exchanges.
-        for (name, (exchange, owner)) in
+        for (name, (exchange, owners)) in
             topology.exchanges.iter().cycle().take(topology.exchanges.len().pow(2))
         {
             if !exchanges.contains(name) {
                 continue;
             }
-            let may_read = |owner: &u64| {
-                !checks_owners || self.may(*owner, namespace, &[Permission::Consume], (Resource::Queue, name))
+            let works = |one: &Binding, owner: u64| {
+                let may_write = self.topology_may(
+                    owner,
+                    namespace,
+                    &[Permission::Manage, Permission::Publish],
+                    &one.target,
+                );
+                !checks_owners
+                    || self.topology_may(owner, namespace, &[Permission::Consume], name)
+                        && (may_write || !self.has_outboxes)
             };
             let own = topology
                 .bindings
                 .iter()
-                .filter(|(one, owners)| one.source == *name && owners.iter().any(may_read));
-            let matched: Vec<_> = own.filter(|(one, _)| is_match(exchange.kind(), one, message)).collect();
-            if matched.is_empty()
-                && (!checks_owners || self.may_pass(*owner, namespace, name, &exchange.alternate))
-            {
+                .filter(|(one, owners)| one.source == *name && owners.iter().any(|owner| works(one, *owner)));
+            let matched: Vec<_> =
+                own.filter(|(one, _)| is_match(exchange.kind(), one, message, self.has_outboxes)).collect();
+            let may_pass = |owner: &u64| self.topology_may_pass(*owner, namespace, name, &exchange.alternate);
+            if matched.is_empty() && (!checks_owners || owners.iter().any(may_pass)) {
                 exchanges.insert(exchange.alternate.clone());
             }
             for (one, _) in matched {
@@ -186,7 +255,7 @@ impl Naive {
         let fitted = |given: &Message| {
             let mut one = given.clone();
             let header = |name| given.values(name).next().cloned().unwrap_or_default();
-            if !settings.priorities {
+            if !settings.priorities || one.priority <= options.normal_priority {
                 one.priority = 0;
             } else if (1..one.priority).contains(&options.max_priority) {
                 one.priority = options.max_priority;
@@ -224,8 +293,11 @@ impl Naive {
         }
         let first = command.publish.iter().take(nth as usize).map(|one| one.lengths.len() as u32).sum();
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
+        let mut shared = BTreeSet::new();
         for (index, message) in (first..).zip(messages) {
             let reached = self.reached(namespace, &message, true);
+            shared.extend(self.is_shared(&message, reached.len()).then_some(index));
+            let message = self.delayed(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
                 (true, Tolerance::None) => {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));
@@ -236,15 +308,31 @@ impl Naive {
                     .for_each(|queue| queues.entry(queue).or_default().extend([(index, message.clone())])),
             }
         }
-        for (queue, (indexes, messages)) in queues {
-            let mut positions = self.deliver((namespace, &queue), &messages);
-            if positions.is_err() && command.tolerance() == Tolerance::Rejected {
-                let singly = |(index, message)| {
-                    self.deliver((namespace, &queue), &[message]).map_err(|_| done.rejected.push(index)).ok()
-                };
-                positions = Ok(indexes.into_iter().zip(messages).filter_map(singly).flatten().collect());
+        let tolerates = command.tolerance() == Tolerance::Rejected;
+        for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
+            let (to, singly) =
+                ((namespace, queue.as_str()), indexes.iter().any(|index| shared.contains(index)));
+            if at >= self.copies_at_once() || !self.deferred.is_empty() {
+                match self.defer(to, &messages, singly) {
+                    Ok(()) => done.fan_out = 1,
+                    Err(_) if tolerates => done.rejected.extend(indexes),
+                    Err(refusal) => return Err(refusal),
+                }
+                continue;
             }
-            done.published.push(Placed { queue, positions: positions?, nth });
+            let mut positions = Vec::new();
+            match (!singly).then(|| self.deliver(to, &messages)) {
+                Some(together) if together.is_ok() || !tolerates => positions = together?,
+                _ => {
+                    for (index, message) in indexes.into_iter().zip(messages) {
+                        match self.deliver(to, &[message]) {
+                            Err(_) if tolerates => done.rejected.push(index),
+                            placed => positions.extend(placed?),
+                        }
+                    }
+                }
+            }
+            done.published.push(Placed { queue, positions, nth });
         }
         done.rejected.sort_unstable();
         done.rejected.dedup();

@@ -138,7 +138,9 @@ impl Naive {
                         source: sub.names.0.clone(),
                         subscription,
                         bytes: message.bytes.len() as u64,
+                        routed: None,
                         only: None,
+                        singly: false,
                         is_purged: false,
                         copy,
                         dead_letter,
@@ -196,10 +198,11 @@ impl Naive {
     /// `before`: why the last attempt of its outbox failed.
     pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64], before: Blocked) -> Sent {
         let sent = match &one.dead_letter {
+            _ if one.routed.is_some() => self.resume(one),
             Some(to) => self.dead_letter(one, to, owners, before),
             None => self.send_by_rule(one, owners),
         };
-        if sent != Sent::HandedOn {
+        if sent != Sent::HandedOn && !one.is_published() {
             self.forwarded.push((one.from.2, sent.problem()));
         }
         self.queues.values_mut().for_each(Queue::tidy);
@@ -213,6 +216,7 @@ impl Naive {
         if !owners.iter().any(|owner| self.may_pass(*owner, namespace, &one.source, to)) {
             return Sent::Blocked(Blocked::NotPermitted);
         }
+        self.note_free_credit();
         let Some(queue) = self.queues.get_mut(&one.to).filter(|queue| queue.namespace == one.namespace)
         else {
             return Sent::Blocked(Blocked::NoQueue);

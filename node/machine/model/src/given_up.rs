@@ -30,8 +30,12 @@ pub struct Unsent {
     pub(crate) subscription: String,
     /// Size of the original.
     pub(crate) bytes: u64,
-    /// The only queue of the exchange that still lacks it.
+    /// What an exchange has routed already, and a queue that lacks it.
+    pub(crate) routed: Option<(Vec<message::Message>, String)>,
+    /// That queue could not accept it at the first attempt.
     pub(crate) only: Option<String>,
+    /// Some of the routed messages have a shared body.
+    pub(crate) singly: bool,
     /// Its source was purged while it was pending.
     pub(crate) is_purged: bool,
     /// What it gets, unless the message came from there.

@@ -1,6 +1,6 @@
 //! Queue options, the lifetime of queues, and consumer roles.
 
-use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, Label, QueueOptions, RemoveQueue, Role};
+use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{At, Consumer, Naive};
@@ -28,29 +28,34 @@ impl Declared {
 }
 
 impl Naive {
-    pub(crate) fn declare_queue(&mut self, DeclareQueue { create, options }: &DeclareQueue) -> Outcome {
-        if self.queue(&create.namespace, &create.name).is_err() {
+    pub(crate) fn declare_queue(
+        &mut self,
+        DeclareQueue { create, options, replace }: &DeclareQueue,
+    ) -> Outcome {
+        if self.queue(&create.namespace, &create.name).is_err() && !replace {
             self.create(create)?;
             let declared =
                 Declared { options: options.clone(), owners: vec![self.owner], expires_at_ms: None };
             let queue = self.queue(&create.namespace, &create.name)?;
             queue.declared = declared;
-            queue.sub("")?.dead_letters = options.dead_letter.is_some();
+            let sub = queue.sub("")?;
+            (sub.dead_letters, sub.single_active) = (options.dead_letter.is_some(), options.single_active);
         }
         let declared = self.queue(&create.namespace, &create.name)?.declared.clone();
-        let is_same = options.dead_letter.is_some() && options.dead_letter == declared.options.dead_letter;
-        if self.has_outboxes && is_same && self.owner != 0 && declared.owners != [0] {
+        let is_same = options.dead_letter == declared.options.dead_letter;
+        let joins = is_same && (*replace || options.dead_letter.is_some());
+        if self.has_outboxes && joins && self.owner != 0 && declared.owners.iter().any(|user| *user != 0) {
             self.queue(&create.namespace, &create.name)?.declared.owners = self.with_owners(&declared.owners);
         }
-        let strategy = Label { name: "x-dead-letter-strategy".into(), value: "at-least-once".into() };
-        let asks = options
-            .labels
-            .iter()
-            .any(|one| one.name.ends_with(&strategy.name) && one.value == strategy.value);
-        if self.has_outboxes && is_same && asks && declared.is_at_most_once() {
-            let labels = &mut self.queue(&create.namespace, &create.name)?.declared.options.labels;
-            labels.retain(|label| label.name != strategy.name);
-            labels.push(strategy);
+        if *replace {
+            let owner = self.owner;
+            let queue = self.queue(&create.namespace, &create.name)?;
+            queue.declared.options =
+                QueueOptions { single_active: declared.options.single_active, ..options.clone() };
+            if !is_same {
+                queue.declared.owners = vec![owner];
+            }
+            queue.sub("").into_iter().for_each(|sub| sub.dead_letters = options.dead_letter.is_some());
         }
         self.renew(&create.namespace, &create.name)
     }

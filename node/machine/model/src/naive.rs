@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Away, Filter, Forward, ForwardOn, QueueSettings, Quotas, Recorded, Settings, User,
+    Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings, User,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::message;
@@ -69,6 +69,8 @@ pub struct Message {
     pub is_lost: bool,
     /// A forward rule published it, in an entry of version 2 or later.
     pub was_forwarded: bool,
+    /// What it counts against a limit on ready bytes: its body, if the queue had that limit when it came.
+    pub limited_bytes: u64,
 }
 
 /// What positions and tokens of a name go on from.
@@ -143,6 +145,10 @@ pub struct Sub {
     pub given_up: Vec<GivenUp>,
     /// Whether the queue's dead-letter exchange applies.
     pub dead_letters: bool,
+    /// Only its oldest consumer that is not passive gets messages.
+    pub single_active: bool,
+    /// How many more messages its consumers would take, as of the publish under way.
+    pub free_credit: u64,
     /// Whether the current entry counts leases.
     pub counts_leases: bool,
     /// Of settings and filter.
@@ -241,6 +247,10 @@ pub struct Consumer {
     pub label: String,
     /// How it counts.
     pub role: quorate_machine::command::Role,
+    /// Consumers of a higher one are served first.
+    pub priority: i32,
+    /// What it parks is discarded.
+    pub discards: bool,
 }
 
 /// A user.
@@ -263,6 +273,8 @@ pub struct Kept {
     pub value: Bytes,
     /// When it is gone.
     pub expires_ms: Option<u64>,
+    /// It counts as an idempotency key.
+    pub is_record: bool,
 }
 
 /// A namespace.
@@ -337,6 +349,15 @@ pub struct Naive {
     /// Those that a tick of the current entry found due.
     pub(crate) due_outboxes: Vec<u64>,
     pub(crate) last_outbox: u64,
+    /// The machine's work budget per entry, if it is not the usual one. It determines how many queues get a
+    /// routed message at once.
+    pub entry_rows: Option<u64>,
+    /// The queues whose copies the transaction under way has left to later entries.
+    pub(crate) deferred: BTreeSet<String>,
+    /// By the id of a deleted user: who deleted it, and its last grants.
+    pub(crate) heirs: BTreeMap<u64, (u64, Vec<Grant>)>,
+    /// The bindings from before version 6, with the id of their namespace.
+    pub(crate) old_bindings: Vec<(u32, Binding)>,
     /// The attempts of the last entry to forward, and why they failed.
     pub forwarded: Vec<(ForwardOn, Option<&'static str>)>,
     /// Of the entry under way.

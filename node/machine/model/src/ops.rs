@@ -25,6 +25,7 @@ impl Naive {
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
         self.has_outboxes = version >= 6;
+        self.trim_all();
     }
 
     /// Ends an entry, after its last command.

@@ -39,10 +39,37 @@ impl Naive {
         all.filter(|one| one.from.0 == queue).fold((0, 0), |sum, one| (sum.0 + 1, sum.1 + one.bytes))
     }
 
+    /// How many copies of publishes wait for space in a queue.
+    pub(crate) fn inbound(&self, queue: u64) -> u64 {
+        let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
+        all.filter(|one| one.from.0 == queue && one.is_published()).count() as u64
+    }
+
+    pub(crate) fn has_too_many_pending(&self, queue: u64) -> bool {
+        let (messages, bytes) = self.pending(queue);
+        messages - self.inbound(queue) >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX
+    }
+
     pub(crate) fn outbox_of(&self, new: &Unsent) -> Option<u64> {
         let is_same = |one: &Unsent| {
-            (one.from.0, &one.subscription, &one.to, &one.only)
-                == (new.from.0, &new.subscription, &new.to, &new.only)
+            let exchange = |of: &Unsent| of.dead_letter.as_ref().map(|to| to.exchange.clone());
+            (
+                one.namespace,
+                one.from.0,
+                &one.subscription,
+                &one.to,
+                &one.only,
+                one.routed.is_some(),
+                exchange(one),
+            ) == (
+                new.namespace,
+                new.from.0,
+                &new.subscription,
+                &new.to,
+                &new.only,
+                new.routed.is_some(),
+                exchange(new),
+            )
         };
         self.outboxes.iter().find(|(_, outbox)| outbox.copies.front().is_some_and(is_same)).map(|(id, _)| *id)
     }
@@ -85,6 +112,7 @@ impl Naive {
             let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };
             let source = self.queues.values().find(|queue| queue.id == one.from.0);
             let successors = source.and_then(|queue| match one.dead_letter {
+                _ if one.routed.is_some() => Some(Vec::new()),
                 Some(_) => Some(queue.declared.owners.clone()),
                 None => {
                     let sub = queue.subs.get(&one.subscription)?;
@@ -113,9 +141,10 @@ impl Naive {
 
     /// Sets which queues refuse publishes. Copies are never refused for that reason.
     pub(crate) fn apply_pressure(&mut self, applies: bool) {
-        let pending: Vec<_> = self.queues.values().map(|queue| self.pending(queue.id)).collect();
-        for (queue, (messages, bytes)) in self.queues.values_mut().zip(pending) {
-            let is_over = applies && (messages >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX);
+        let of = |id| (self.pending(id), self.has_too_many_pending(id) || self.inbound(id) > 0);
+        let pending: Vec<_> = self.queues.values().map(|queue| of(queue.id)).collect();
+        for (queue, ((messages, bytes), is_over)) in self.queues.values_mut().zip(pending) {
+            let is_over = applies && is_over;
             queue.pressure = is_over.then_some(Refusal::CopiesPending { messages, bytes });
         }
     }

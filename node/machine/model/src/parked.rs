@@ -96,10 +96,10 @@ impl Sub {
     }
 
     /// A consumer asks for a message to be parked.
-    pub(crate) fn park_on_demand(&mut self, position: u64) -> Went {
+    pub(crate) fn park_on_demand(&mut self, position: u64, discards: bool) -> Went {
         self.counts.failed += 1;
         self.give_up(position, ForwardOn::Parked);
-        if self.dead_letters && self.forward.parked.is_empty() {
+        if (discards || self.dead_letters) && self.forward.parked.is_empty() {
             self.discard(position);
             return Went::Left(LeftHow::Discarded);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{OnFull, OpenProducer, Publish, QueueSettings};
+use quorate_machine::command::{OnFull, OpenProducer, Publish};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::{self, PRIORITISED};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
@@ -65,6 +65,7 @@ impl Naive {
     pub(crate) fn publish(&mut self, command: &Publish) -> Outcome {
         fields::messages(&command.lengths, &command.messages)?;
         self.space(&command.namespace)?;
+        self.note_free_credit();
         let Some(queue) = self.queues.get_mut(&path(&command.namespace, &command.queue)) else {
             return Err(Refusal::UnknownQueue(command.queue.clone()));
         };
@@ -136,6 +137,9 @@ impl Queue {
         let fresh: Vec<u64> =
             (0..messages.len()).filter(is_new).map(|at| messages[at].len() as u64).collect();
         self.check_room(&fresh)?;
+        let body =
+            |at: usize| message::Message::decode(messages[at].clone()).unwrap_or_default().body.len() as u64;
+        self.check_ready_limit(&(0..messages.len()).filter(is_new).map(body).collect::<Vec<_>>())?;
         let mut positions = Vec::new();
         for (message, known) in messages.iter().zip(known) {
             let first_position = known.unwrap_or_else(|| self.append(message.clone(), now_ms));
@@ -147,6 +151,7 @@ impl Queue {
         self.batch(&positions, now_ms, is_joined);
         self.leave_unseen(told);
         if !fresh.is_empty() {
+            self.trim_after_publish(told);
             self.make_room(told, effects);
             // Nothing gets too old but in a tick.
             self.retain(0, effects);
@@ -185,7 +190,7 @@ impl Queue {
 
     /// The limits: refuses what does not fit, or could not stay.
     fn check_room(&self, fresh: &[u64]) -> Result<(), Refusal> {
-        let QueueSettings { max_length, max_bytes, .. } = self.settings;
+        let (max_length, max_bytes) = self.limits_on_all();
         if fresh.is_empty() {
             return Ok(());
         }
@@ -226,7 +231,7 @@ impl Queue {
         while let Some(step) = take_first(told, is_of_this) {
             dropped.insert(step.sub, step.end);
         }
-        let QueueSettings { max_length, max_bytes, .. } = self.settings;
+        let (max_length, max_bytes) = self.limits_on_all();
         let drops = self.settings.on_full() == OnFull::DropOldest;
         for sub in self.subs.values_mut() {
             let max_lag = sub.settings.max_lag;
@@ -302,6 +307,7 @@ impl Queue {
                 expiry_is_ahead,
                 is_lost,
                 was_forwarded: false,
+                limited_bytes: 0,
             };
             self.subs.values_mut().for_each(|sub| sub.note_new(&lost));
             self.messages.push(lost);
@@ -315,7 +321,9 @@ impl Queue {
         let ttl_ms = if content.ttl_ms == 0 { self.settings.ttl_ms } else { content.ttl_ms };
         let expiry_is_ahead = ttl_ms > 0;
         let (published_at_ms, is_lost) = (now_ms, false);
+        let is_limited = self.declared.options.ready_limit.is_some() && self.settings.max_bytes > 0;
         let message = Message {
+            limited_bytes: if is_limited { content.body.len() as u64 } else { 0 },
             published_at_ms,
             bytes,
             content,

@@ -77,7 +77,10 @@ impl Naive {
             away: Away::No,
             label: String::new(),
             role: Role::Passive,
+            priority: 0,
+            discards: false,
         });
+        (row.priority, row.discards) = (command.priority, command.discards);
         (row.away, row.label) = (Away::No, command.name.clone());
         let was_active = std::mem::replace(&mut row.role, command.role()) != Role::Passive;
         row.generation += 1;
@@ -90,6 +93,11 @@ impl Naive {
         let leases = sub.held(consumer).into_iter().map(|position| sub.lease(position)).collect();
         self.used(queue_id, was_active);
         Ok(Reply::Attached(Attached { consumer, generation, resumed: known.is_some(), settings, leases }))
+    }
+
+    /// The consumers that discard what they park.
+    pub(crate) fn discarding(&self) -> Vec<u64> {
+        self.consumers.iter().filter(|(_, row)| row.discards).map(|(id, _)| *id).collect()
     }
 
     fn holder(&mut self, consumer: u64, generation: u64) -> Result<&mut Consumer, Refusal> {

@@ -34,10 +34,11 @@ impl Naive {
         for later in [false, true] {
             for range in joined.iter().filter(|range| is_later(range) == later) {
                 let reason = (range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
+                let discarding = self.discarding();
                 let sub = self.sub_of(queue, sub);
                 let held = sub.judge(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
-                left.extend(sub.carry_out(range, &held, reason, now_ms, &mut effects));
+                left.extend(sub.carry_out(range, &held, (reason, &discarding), now_ms, &mut effects));
             }
         }
         let revoked = effects.iter().filter_map(|effect| match effect {
@@ -88,7 +89,7 @@ impl Sub {
         &mut self,
         range: &SettleRange,
         held: &[u64],
-        reason: &str,
+        (reason, discarding): (&str, &[u64]),
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Left> {
@@ -131,7 +132,10 @@ impl Sub {
                 }
                 To::Park => {
                     self.note(*position, reason, now_ms);
-                    self.park_on_demand(*position)
+                    let at = self.row(*position).at;
+                    let discards =
+                        matches!(at, At::Leased { consumer, .. } if discarding.contains(&consumer));
+                    self.park_on_demand(*position, discards)
                 }
             };
             if went.revokes() {

@@ -125,6 +125,8 @@ impl Queue {
             names: (queue.into(), name.into()),
             given_up: Vec::new(),
             dead_letters: false,
+            single_active: false,
+            free_credit: 0,
             counts_leases: false,
             revision: 1,
             is_paused: false,

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Condition, LeaseRange, Outcome as To, Permission, Put, Require, Reschedule, Resource, SettleLease,
-    SettleRange, Transact,
+    Condition, IDEMPOTENCY_PREFIX, LeaseRange, Outcome as To, Permission, Put, Require, Reschedule, Resource,
+    SettleLease, SettleRange, Transact,
 };
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::message::{Message, attributes};
@@ -14,7 +14,7 @@ use quorate_machine::reply::{Found, Outcome, Part, Placed, PositionRun, Refusal,
 use crate::fields;
 use crate::filter::is_route;
 use crate::naive::{At, Kept, Naive, Queue, Sub, invalid};
-use crate::namespaces::{parts, path};
+use crate::namespaces::{check, parts, path};
 use crate::publish::cut;
 
 impl Naive {
@@ -38,7 +38,9 @@ impl Naive {
         }
         fields::transaction(command)?;
         let before = self.clone();
-        match self.carry_out_all(command) {
+        let done = self.carry_out_all(command);
+        self.deferred.clear();
+        match done {
             Ok(done) => {
                 if has_session && let Some(row) = self.producers.get_mut(&command.producer) {
                     row.transactions.insert(command.seq, done.clone());
@@ -101,6 +103,7 @@ impl Naive {
                 done.published.extend(self.route(&command.namespace, nth, &messages)?);
                 continue;
             }
+            self.unless_deferred(&command.namespace, &publish.queue)?;
             let positions =
                 self.publish_to((&command.namespace, &publish.queue), &messages, publish.attributes)?;
             done.published.push(Placed { queue: publish.queue.clone(), positions, nth });
@@ -146,12 +149,19 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
+        let discarding = self.discarding();
         let sub = self.queue(&command.namespace, &lease.queue)?.sub(&lease.subscription)?;
         let held = sub.held_as_named(&lease.range, &leaving).map_err(|position| {
             Refusal::PreconditionFailed { part: Part::Settle, nth, found: Found::NotHeld(position) }
         })?;
         let reason = (lease.range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
-        sub.carry_out(&lease.range, &held, reason.map_or("", String::as_str), now_ms, &mut effects);
+        sub.carry_out(
+            &lease.range,
+            &held,
+            (reason.map_or("", String::as_str), &discarding),
+            now_ms,
+            &mut effects,
+        );
         self.effects.extend(effects);
         Ok(())
     }
@@ -162,6 +172,7 @@ impl Naive {
         messages: &[Bytes],
         attributes: u32,
     ) -> Result<Vec<PositionRun>, Refusal> {
+        self.note_free_credit();
         let (now_ms, mut effects, mut told) = (self.now_ms, Vec::new(), self.told.take());
         let queue = self.queue(namespace, name);
         let positions = queue.and_then(|queue| {
@@ -196,6 +207,7 @@ impl Naive {
             let some: Vec<Bytes> = messages.iter().filter(wanted).cloned().collect();
             if !some.is_empty() {
                 let attributes = some.iter().fold(0, |all, bytes| all | attributes(&content(bytes)));
+                self.unless_deferred(namespace, &queue)?;
                 let positions = self.publish_to((namespace, &queue), &some, attributes)?;
                 placed.push(Placed { queue, positions, nth });
             }
@@ -213,11 +225,27 @@ impl Naive {
         if put.delete {
             self.kv.remove(&path);
         } else {
-            let kept = Kept { version: space.last_version, value: put.value.clone(), expires_ms };
-            self.kv.insert(path, kept);
+            let is_record = self.has_outboxes && put.key.starts_with(IDEMPOTENCY_PREFIX);
+            let kept = Kept { version: space.last_version, value: put.value.clone(), expires_ms, is_record };
+            if self.kv.insert(path, kept).is_none_or(|old| old.is_record != is_record) {
+                let (keys, records) = self.keys_in(namespace);
+                match is_record {
+                    true => check("idempotency_keys", records, space.quotas.idempotency_keys)?,
+                    false => check("keys", keys, space.quotas.keys)?,
+                }
+            }
         }
         self.effects.push(Effect::KvChanged { namespace: space.id, key: key_hash(&put.key) });
         Ok(space.last_version)
+    }
+
+    /// How many keys a namespace has in its KV, and how many idempotency keys.
+    pub fn keys_in(&self, namespace: &str) -> (u64, u64) {
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        let here = self.kv.iter().filter(|(path, _)| parts(path).0 == namespace);
+        here.fold((0, 0), |sum, (_, kept)| {
+            (sum.0 + u64::from(!kept.is_record), sum.1 + u64::from(kept.is_record))
+        })
     }
 
     /// The first key whose time is this one is absent.

@@ -32,18 +32,27 @@ impl Naive {
 
     /// Whether an owner has one of these permissions on a queue or a subject.
     pub fn may(&self, owner: u64, namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
-        let namespace = if namespace.is_empty() { "default" } else { namespace };
-        let matches = |grant: &Grant| match (on, grant.pattern.strip_suffix(ALL)) {
-            ((resource, _), _) if resource != grant.resource() => false,
-            ((Resource::Subject, subject), _) => is_route(&grant.pattern, subject),
-            ((_, name), Some(prefix)) => name.starts_with(prefix),
-            ((_, name), None) => name == grant.pattern,
+        let mut known = self.users.values().filter(|known| known.id == owner);
+        owner == 0 || known.any(|known| permits(&known.user.grants, namespace, any_of, on))
+    }
+
+    /// The same for topology. What a deleted user could do last goes on while its living heir may do it.
+    pub(crate) fn topology_may(
+        &self,
+        owner: u64,
+        namespace: &str,
+        any_of: &[Permission],
+        name: &str,
+    ) -> bool {
+        let on = (Resource::Queue, name);
+        let Some((first, grants)) = self.heirs.get(&owner).filter(|_| self.has_outboxes) else {
+            return self.may(owner, namespace, any_of, on);
         };
-        let grants =
-            self.users.values().filter(|known| known.id == owner).flat_map(|known| &known.user.grants);
-        let mut here = grants.filter(|grant| [ALL, namespace].contains(&grant.namespace.as_str()));
-        let has = |grant: &Grant| any_of.iter().any(|one| grant.permissions.contains(&(*one as i32)));
-        owner == 0 || here.any(|grant| grant.permissions.contains(&ADMIN) || has(grant) && matches(grant))
+        let chain = std::iter::successors(Some(*first), |user| self.heirs.get(user).map(|(next, _)| *next));
+        let living = chain.take(16).find(|user| self.users.values().any(|known| known.id == *user));
+        any_of.iter().any(|one| {
+            permits(grants, namespace, &[*one], on) && self.may(living.unwrap_or(0), namespace, &[*one], on)
+        })
     }
 
     pub(crate) fn put_user(&mut self, command: &PutUser) -> Outcome {
@@ -71,9 +80,26 @@ impl Naive {
             return Err(Refusal::LastAdmin);
         }
         self.last_user += u64::from(known.is_none());
+        if let Some(deleted) = known.filter(|_| self.has_outboxes && command.user.is_none()) {
+            let heir = if self.owner == deleted.id { 0 } else { self.owner };
+            self.heirs.insert(deleted.id, (heir, deleted.user.grants));
+        }
         self.users = users;
         Ok(Reply::Updated { revision })
     }
+}
+
+fn permits(grants: &[Grant], namespace: &str, any_of: &[Permission], on: (Resource, &str)) -> bool {
+    let namespace = if namespace.is_empty() { "default" } else { namespace };
+    let matches = |grant: &Grant| match (on, grant.pattern.strip_suffix(ALL)) {
+        ((resource, _), _) if resource != grant.resource() => false,
+        ((Resource::Subject, subject), _) => is_route(&grant.pattern, subject),
+        ((_, name), Some(prefix)) => name.starts_with(prefix),
+        ((_, name), None) => name == grant.pattern,
+    };
+    let mut here = grants.iter().filter(|grant| [ALL, namespace].contains(&grant.namespace.as_str()));
+    let has = |grant: &Grant| any_of.iter().any(|one| grant.permissions.contains(&(*one as i32)));
+    here.any(|grant| grant.permissions.contains(&ADMIN) || has(grant) && matches(grant))
 }
 
 fn can_do_everything(user: &User) -> bool {

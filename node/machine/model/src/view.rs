@@ -34,10 +34,11 @@ pub fn reply(outcome: &Outcome) -> String {
                 .map(|placed| (placed.nth, &placed.queue, places(&placed.positions)))
                 .collect();
             format!(
-                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}",
+                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}",
                 done.versions,
                 done.duplicate,
-                [&done.unroutable, &done.rejected]
+                [&done.unroutable, &done.rejected],
+                done.fan_out != 0,
             )
         }
         Ok(Reply::Attached(attached)) => {

@@ -61,7 +61,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: QueueId, queue: &Que
         })?;
         end = chunk.end();
         let body = chunk::body(store, id, &chunk).map_err(failed)?;
-        ensure(XxHash3_128::oneshot(&body) == chunk.content_hash(), || {
+        let stored = store.get(&key::body(id, chunk.first)).map_err(failed)?.unwrap_or_default();
+        ensure(XxHash3_128::oneshot(&stored) == chunk.content_hash(), || {
             format!("{id:?}: checksum mismatch in the message bodies at position {}", chunk.first)
         })?;
         ensure(chunk.offset(end) == body.len(), || {

@@ -7,7 +7,7 @@ use crate::limits::NAMESPACES_MAX;
 use crate::store::Read;
 use crate::tables::chunk::Chunk;
 use crate::tables::key::{Fields, NAMESPACE_DEFAULT};
-use crate::tables::row::{self, Consumer, Ids, Namespace, Namespaces};
+use crate::tables::row::{self, Consumer, Ids, Link, Namespace, Namespaces};
 use crate::tables::{Table, key};
 
 /// Counts what each namespace has, but for producers and the KV. Those without anything are counted, too.
@@ -33,7 +33,13 @@ pub(super) fn count(
         let mut fields = Fields::of(&key);
         fields.u64().map_err(failed)?;
         let id = fields.queue().map_err(failed)?;
-        counts.entry(id.namespace).or_default().bytes += chunk.bytes(chunk.first, chunk.end());
+        let link: Option<Link> = row::get(store, &key::link(id, chunk.first)).map_err(failed)?;
+        let omitted = u64::from(link.map_or(0, Link::omitted));
+        counts.entry(id.namespace).or_default().bytes += chunk.bytes(chunk.first, chunk.end()) - omitted;
+    }
+    for (key, _) in scan(store, &key::all(Table::BodySizes))? {
+        let chunk = store.get(&[&[Table::Chunk as u8], &key[1..]].concat()).map_err(failed)?;
+        ensure(chunk.is_some(), || "body sizes remain of a deleted message block".into())?;
     }
     Ok(())
 }

@@ -1,15 +1,18 @@
-//! Invariant checks for outboxes: their counters and timers, and the bodies that pending copies pin.
+//! Invariant checks for outboxes: their counters and timers, and the bodies that are pinned or shared.
 
 use std::collections::BTreeMap;
 
+use twox_hash::XxHash3_64;
+
 use super::view::{View, ensure, failed, scan};
+use crate::shared;
 use crate::store::Read;
 use crate::tables::key::Fields;
-use crate::tables::row::{self, Namespace, Outbox, Pin, Unsent};
+use crate::tables::row::{self, Link, Namespace, Outbox, Pin, Unsent};
 use crate::tables::{Key, QueueId, Table, key};
 
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
-    let mut pending: BTreeMap<QueueId, (u64, u64)> = BTreeMap::new();
+    let mut pending: BTreeMap<QueueId, (u64, u64, u64)> = BTreeMap::new();
     let mut pins: BTreeMap<(QueueId, u64), u64> = BTreeMap::new();
     for (place, value) in scan(store, &key::all(Table::Outbox))? {
         let (outbox, mut messages): (Outbox, _) = (row::decode(&place, value).map_err(failed)?, 0);
@@ -17,15 +20,20 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         view.expected.insert(key::deadline_outbox(outbox.due_ms, outbox.id, &place).to_vec());
         for (key, value) in scan(store, &key::all_pending(outbox.id))? {
             let of: Unsent = row::decode(&key, value).map_err(failed)?;
-            let (count, bytes) = (of.lengths.len() as u64, of.bytes(of.lengths.len()));
-            let body = store.get(&key::body(of.source(), of.chunk)).map_err(failed)?;
-            let has_body = body.is_some_and(|body| body.len() as u64 >= u64::from(of.offset) + bytes);
+            let (count, bytes) = (of.count() as u64, of.bytes(of.count()));
+            let (queue, first) = of.body();
+            let body = store.get(&key::body(queue, first)).map_err(failed)?;
+            let body =
+                body.map(|body| shared::join(store, queue, first, body)).transpose().map_err(failed)?;
+            let has_body =
+                body.is_some_and(|body| of.staged != 0 || body.len() as u64 >= u64::from(of.offset) + bytes);
             ensure(has_body && key::outbox(&of)[..] == place[..], || {
                 format!("{of:?} has no body, or is in the wrong outbox")
             })?;
             let sum = pending.entry(of.source()).or_default();
-            (*sum, messages) = ((sum.0 + count, sum.1 + bytes), messages + count);
-            *pins.entry((of.source(), of.chunk)).or_default() += 1;
+            let inbound = if of.is_inbound() { count } else { 0 };
+            (*sum, messages) = ((sum.0 + count, sum.1 + bytes, sum.2 + inbound), messages + count);
+            *pins.entry(of.body()).or_default() += 1;
         }
         ensure(messages > 0 && messages == outbox.messages, || format!("{outbox:?} has {messages} copies"))?;
     }
@@ -33,18 +41,54 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     ensure(rows == pins.values().sum(), || "pending copies have no outbox".into())?;
     for (id, queue) in &view.queues {
         let counted = pending.get(id).copied().unwrap_or_default();
-        ensure((queue.pending, queue.pending_bytes) == counted, || {
+        ensure((queue.pending, queue.pending_bytes, queue.inbound) == counted, || {
             format!("{id:?} miscounts its pending copies, which are {counted:?}")
         })?;
     }
+    for (key, value) in scan(store, &key::all(Table::Namespace))? {
+        let (row, id): (Namespace, _) =
+            (row::decode(&key, value).map_err(failed)?, Fields::of(&key).u32().map_err(failed)?);
+        let inbound = pending.iter().filter(|(queue, _)| queue.namespace == id).map(|(_, sum)| sum.2).sum();
+        ensure(row.inbound == inbound, || format!("{row:?} has {inbound} blocked copies of publishes"))?;
+    }
+    count_shared(store, &mut pins)?;
     check_pins(store, pins)
+}
+
+/// Adds the references of links and staged messages, and checks the shared bodies.
+fn count_shared(store: &impl Read, pins: &mut BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
+    for (key, value) in scan(store, &key::all(Table::Link))? {
+        let (link, (queue, first)): (Link, _) = (row::decode(&key, value).map_err(failed)?, place_of(&key)?);
+        let body = shared::read(store, queue.namespace, link.shared).map_err(failed)?;
+        let has_rest = store.get(&key::body(queue, first)).map_err(failed)?.is_some();
+        ensure(has_rest && body.len() == link.bytes as usize, || format!("{queue:?} has a stray {link:?}"))?;
+        *pins.entry((QueueId::shared(queue.namespace), link.shared)).or_default() += 1;
+    }
+    for (key, body) in scan(store, &key::all(Table::Body))? {
+        let (queue, id) = place_of(&key)?;
+        if queue != QueueId::shared(queue.namespace) {
+            continue;
+        }
+        let pin: Pin = row::get(store, &key::pin(queue, id)).map_err(failed)?.unwrap_or_default();
+        ensure(
+            (pin.hash, pin.orphan_bytes) == (XxHash3_64::oneshot(&body), Some(body.len() as u64)),
+            || format!("the shared body {id} does not match its {pin:?}"),
+        )?;
+        pin.holds.into_iter().for_each(|held| *pins.entry((queue, held)).or_default() += 1);
+    }
+    Ok(())
+}
+
+fn place_of(key: &[u8]) -> Result<(QueueId, u64), String> {
+    let mut fields = Fields::of(key);
+    let first = fields.u64().map_err(failed)?;
+    Ok((fields.queue().map_err(failed)?, first))
 }
 
 fn check_pins(store: &impl Read, mut expected: BTreeMap<(QueueId, u64), u64>) -> Result<(), String> {
     let mut pinned: BTreeMap<u32, u64> = BTreeMap::new();
     for (key, value) in scan(store, &key::all(Table::Pin))? {
-        let (pin, mut fields): (Pin, _) = (row::decode(&key, value).map_err(failed)?, Fields::of(&key));
-        let (chunk, queue) = (fields.u64().map_err(failed)?, fields.queue().map_err(failed)?);
+        let (pin, (queue, chunk)): (Pin, _) = (row::decode(&key, value).map_err(failed)?, place_of(&key)?);
         let has = |key: Key| store.get(&key).map(|row| row.is_some()).map_err(failed);
         let is_orphan = !has(key::chunk(queue, chunk))? && !has(key::garbage_body(queue, chunk))?;
         ensure(

@@ -39,9 +39,9 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     for (namespace, counted) in counts {
         let row: Namespace = row::get(store, &key::namespace(namespace)).map_err(failed)?.unwrap_or_default();
         let Namespace { queues, subscriptions, producers, consumers, bytes, .. } = counted;
-        let Namespace { kv_keys, kv_bytes, last_version, .. } = counted;
-        let expected =
-            Namespace { queues, subscriptions, producers, consumers, bytes, kv_keys, kv_bytes, ..row };
+        let Namespace { kv_keys, kv_bytes, records, record_bytes, last_version, .. } = counted;
+        let kv = Namespace { kv_keys, kv_bytes, records, record_bytes, ..row };
+        let expected = Namespace { queues, subscriptions, producers, consumers, bytes, ..kv };
         ensure(row == expected && row.last_version >= last_version, || {
             format!("namespace {namespace} has counters {row:?}, expected {counted:?}")
         })?;

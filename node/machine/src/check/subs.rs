@@ -5,7 +5,7 @@ use super::view::{View, ensure, failed, scan};
 use crate::store::Read;
 use crate::subs::runs::{self, Run, State};
 use crate::tables::row::{Consumer, Sub};
-use crate::tables::{SubId, Table, chunk, key, row};
+use crate::tables::{SubId, Table, body_sizes, chunk, key, row};
 
 pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(), String> {
     let sub = view.subs[&id];
@@ -38,6 +38,10 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     let bytes = left_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
     ensure(bytes == kept, || format!("{id:?}: backlog byte counter is {kept}, expected {bytes}"))?;
+    let ready = runs.iter().filter(|run| matches!(run.state, State::Ready | State::Waiting));
+    let bodies = ready.map(|run| body_sizes::total(store, id.queue, run.first, run.end()));
+    let bodies = bodies.sum::<Result<u64, _>>().map_err(failed)?;
+    ensure(bodies == sub.ready_body_bytes, || format!("{id:?}: {sub:?} has {bodies} bytes of ready bodies"))?;
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;

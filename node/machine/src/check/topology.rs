@@ -8,7 +8,7 @@ use crate::names::Name;
 use crate::store::Read;
 use crate::tables::key::Fields;
 use crate::tables::row::{self, Namespace, Options, OwnedBinding, OwnedExchange};
-use crate::tables::{Table, key};
+use crate::tables::{Key, Table, key};
 
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     let mut with_options = Vec::new();
@@ -51,6 +51,12 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             key::binding(namespace, &binding, matching::lookup_key(source.exchange.kind(), &binding.key));
         let indexed = store.get(&key::bound(namespace, &binding)).map_err(failed)?.unwrap_or_default();
         ensure(key[..] == *expected && *indexed == *expected, || format!("{binding:?} is indexed wrongly"))?;
+    }
+    for (key, value) in scan(store, &key::all(Table::BindingCount))? {
+        let rows = scan(store, &Key::read(&key[1..]).map_err(failed)?)?.len() as u64;
+        ensure(rows > 0 && value == row::of_u64(rows), || {
+            format!("{rows} bindings are counted as {value:?}")
+        })?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let row: Namespace = row::decode(&key, value).map_err(failed)?;

@@ -32,6 +32,12 @@ pub struct Attach {
     /// A [`Role`](super::Role). Since version 5.
     #[prost(enumeration = "super::Role", tag = "9")]
     pub role: i32,
+    /// It gets messages only while no consumer of a higher priority has credit left. Since version 6.
+    #[prost(sint32, tag = "10")]
+    pub priority: i32,
+    /// What it parks is discarded, unless a forward rule applies to it. Since version 6.
+    #[prost(bool, tag = "11")]
+    pub discards: bool,
 }
 
 /// Replaces a consumer's credit.

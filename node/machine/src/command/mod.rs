@@ -31,7 +31,7 @@ pub(crate) use bodies::Bodies;
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};
-pub use namespace::{PutNamespace, Quotas};
+pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas};
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
@@ -40,7 +40,7 @@ pub use subscription::{CreateSub, DeleteSub, Filter, Pause, Seek, Start, StartKi
 pub use table::{Ask, Command, Op};
 pub use topology::{
     Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, ExchangeKind, HeaderRule, Label,
-    QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
+    QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
 };
 pub use transact::{
     Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,

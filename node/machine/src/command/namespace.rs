@@ -1,5 +1,11 @@
 //! Commands for namespaces and their quotas.
 
+use crate::limits::{IDEMPOTENCY_KEYS_DEFAULT, KV_BYTES_MAX, KV_BYTES_PER_KEY, KV_KEYS_MAX};
+
+/// Starts the KV keys that record idempotency keys. Its first character is a Unicode noncharacter, which
+/// applications do not use and which sorts after all their keys.
+pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
+
 /// Creates, changes or deletes a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct PutNamespace {
@@ -35,4 +41,27 @@ pub struct Quotas {
     /// Connections on which producers or consumers are open. The leader sees to it.
     #[prost(uint64, tag = "6")]
     pub connections: u64,
+    /// Keys in the KV; 0: [`KV_KEYS_MAX`]. Since version 6.
+    #[prost(uint64, tag = "7")]
+    pub keys: u64,
+    /// Remembered idempotency keys; 0: [`IDEMPOTENCY_KEYS_DEFAULT`]. Since version 6.
+    #[prost(uint64, tag = "8")]
+    pub idempotency_keys: u64,
+}
+
+impl Quotas {
+    /// The limit on keys in the KV that is in force.
+    pub fn keys_max(&self) -> u64 {
+        if self.keys == 0 { KV_KEYS_MAX } else { self.keys }
+    }
+
+    /// The limit on the size of the KV's keys and values.
+    pub fn kv_bytes_max(&self) -> u64 {
+        self.keys.saturating_mul(KV_BYTES_PER_KEY).max(KV_BYTES_MAX)
+    }
+
+    /// The limit on idempotency keys that is in force.
+    pub fn idempotency_keys_max(&self) -> u64 {
+        if self.idempotency_keys == 0 { IDEMPOTENCY_KEYS_DEFAULT } else { self.idempotency_keys }
+    }
 }

@@ -13,7 +13,7 @@ pub struct Label {
     pub value: String,
 }
 
-/// The options of a queue, which are fixed when it is created.
+/// The options of a queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueOptions {
     /// For people and gateways.
@@ -37,6 +37,27 @@ pub struct QueueOptions {
     /// Exchanges give a message without an id the value of this header.
     #[prost(string, optional, tag = "7")]
     pub id_header: Option<String>,
+    /// The queue's length limits apply to ready messages only. Since version 6.
+    #[prost(message, optional, tag = "8")]
+    pub ready_limit: Option<ReadyLimit>,
+    /// Of the `default` subscription's consumers that are not passive, only the oldest gets messages. Fixed
+    /// when the queue is created. Since version 6.
+    #[prost(bool, tag = "9")]
+    pub single_active: bool,
+    /// Exchanges lower priorities up to this one to 0. Since version 6.
+    #[prost(uint32, tag = "10")]
+    pub normal_priority: u32,
+}
+
+/// Makes `max_length` and `max_bytes` count only messages that wait for a consumer, and only their bodies.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ReadyLimit {
+    /// A `max_length` of 1 stands for 0, which the settings cannot express.
+    #[prost(bool, tag = "1")]
+    pub zero_length: bool,
+    /// The same for `max_bytes`.
+    #[prost(bool, tag = "2")]
+    pub zero_bytes: bool,
 }
 
 /// A dead-letter exchange.
@@ -59,6 +80,9 @@ pub struct DeclareQueue {
     /// Its options.
     #[prost(message, required, tag = "2")]
     pub options: QueueOptions,
+    /// Replaces the options of an existing queue, and creates none. Since version 6.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
 }
 
 /// Restarts the time after which an unused queue expires.
@@ -121,6 +145,9 @@ pub struct Exchange {
     /// For people and gateways.
     #[prost(message, repeated, tag = "5")]
     pub labels: Vec<Label>,
+    /// Messages that are published to it are delayed by their `x-delay` header. Since version 6.
+    #[prost(bool, tag = "6")]
+    pub delays: bool,
 }
 
 /// Creates an exchange. An existing one stays as it is.
@@ -135,6 +162,9 @@ pub struct DeclareExchange {
     /// Its settings.
     #[prost(message, required, tag = "3")]
     pub exchange: Exchange,
+    /// Replaces the alternate exchange and the labels of an existing one, and creates none. Since version 6.
+    #[prost(bool, tag = "4")]
+    pub replace: bool,
 }
 
 /// Deletes an exchange and its bindings. If they are many, it takes several commands.
@@ -172,6 +202,9 @@ pub struct Binding {
     /// One matching header is enough.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
+    /// Distinguish bindings that route alike. Since version 6.
+    #[prost(message, repeated, tag = "7")]
+    pub labels: Vec<Label>,
 }
 
 /// A header that a binding asks for.

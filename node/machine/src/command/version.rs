@@ -1,8 +1,8 @@
-//! Which operations need format version 5.
+//! Which operations need format version 5 or 6.
 
 use quorate_terms::names::is_name;
 
-use super::{Condition, Forward, Op, Transact};
+use super::{Condition, DeclareQueue, Forward, Op, PutNamespace, Transact};
 use crate::limits::NAME_BYTES_MAX;
 use crate::reply::Refusal;
 
@@ -27,6 +27,33 @@ impl Op {
         let problem = "exchanges, queue options and queue names beyond 128 characters of a-z A-Z 0-9 . _ - need \
                        format version 5: run `quorate cluster upgrade finalize`";
         if is_known { Ok(()) } else { Err(Refusal::Invalid { field: "version", problem: problem.into() }) }
+    }
+
+    /// Refuses what the versions before [`OUTBOXES`](crate::versions::OUTBOXES) cannot read.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`], which says to finalize the upgrade.
+    pub fn check_before_outboxes(&self) -> Result<(), Refusal> {
+        let what = match self {
+            Op::DeclareQueue(one) if one.replace => "changing a queue's options",
+            Op::DeclareQueue(DeclareQueue { options, .. })
+                if options.ready_limit.is_some() || options.single_active || options.normal_priority != 0 =>
+            {
+                "this queue option"
+            }
+            Op::DeclareExchange(one) if one.replace => "changing an exchange",
+            Op::DeclareExchange(one) if one.exchange.delays => "an exchange that delays messages",
+            Op::Bind(one) if !one.binding.labels.is_empty() => "a binding with labels",
+            Op::Attach(one) if one.priority != 0 || one.discards => "this consumer option",
+            Op::PutNamespace(PutNamespace { quotas: Some(quotas), .. })
+                if quotas.keys | quotas.idempotency_keys != 0 =>
+            {
+                "a quota for keys"
+            }
+            _ => return Ok(()),
+        };
+        let problem = format!("{what} needs format version 6: run `quorate cluster upgrade finalize`");
+        Err(Refusal::Invalid { field: "version", problem: problem.into() })
     }
 }
 

@@ -1,6 +1,10 @@
 //! Which bindings a message matches. A binding is stored under a *lookup key*, so that routing reads only
 //! those that may match.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_terms::routing::{DEATH_HEADER, Death, MORE_HEADERS_HEADER, unpack_headers};
+
 use crate::command::{Binding, ExchangeKind, HeaderRule};
 use crate::message::Message;
 
@@ -34,9 +38,44 @@ fn prefix(key: &str, words: usize) -> &str {
     key.match_indices('.').nth(last).map_or(key, |(end, _)| &key[..end])
 }
 
-pub(super) fn matches(kind: ExchangeKind, binding: &Binding, key: &str, message: &Message) -> bool {
+/// The headers of a message that bindings see, by name. A value that is too long to compare is missing.
+#[derive(Default)]
+pub(super) struct Headers<'m>(BTreeMap<&'m [u8], BTreeSet<&'m [u8]>>);
+
+impl<'m> Headers<'m> {
+    /// `with_derived` adds the packed headers, and those that AMQP consumers get for a dead letter.
+    pub(super) fn of(message: &'m Message, with_derived: bool) -> Self {
+        let mut all = Self::default();
+        for header in &message.headers {
+            all.0.entry(header.name.as_bytes()).or_default().insert(&header.value);
+        }
+        if with_derived {
+            for (name, value) in message.values(MORE_HEADERS_HEADER).flat_map(|packed| unpack_headers(packed))
+            {
+                all.0.entry(name).or_default().extend(value);
+            }
+            let history: Vec<_> =
+                message.values(DEATH_HEADER).filter_map(|value| Death::parse(value)).collect();
+            for (name, value) in Death::summary(&history) {
+                all.0.insert(name.as_bytes(), [value.as_bytes()].into());
+            }
+        }
+        all
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn value(&self, name: &str) -> Option<&'m [u8]> {
+        self.0.get(name.as_bytes())?.first().copied()
+    }
+}
+
+pub(super) fn matches(kind: ExchangeKind, binding: &Binding, key: &str, headers: &Headers<'_>) -> bool {
     let has = |rule: &HeaderRule| {
-        message.values(&rule.name).any(|value| rule.value.as_ref().is_none_or(|wanted| wanted == value))
+        let values = headers.0.get(rule.name.as_bytes());
+        values.is_some_and(|all| rule.value.as_ref().is_none_or(|wanted| all.contains(wanted.as_bytes())))
     };
     match kind {
         ExchangeKind::Direct => binding.key == key,

@@ -1,5 +1,6 @@
 //! Exchanges and their bindings: how they are stored, matched, followed and removed.
 
+pub(crate) mod counts;
 pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod remove;
@@ -15,6 +16,7 @@ use crate::reply::Refusal;
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, OwnedExchange};
 use crate::tables::{Key, key};
+use crate::versions::OUTBOXES;
 
 /// Every namespace has these.
 pub(crate) const BUILT_IN: [(&str, ExchangeKind); 5] = [
@@ -44,19 +46,29 @@ pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedE
     find(rows, namespace, name)?.ok_or_else(|| Refusal::UnknownExchange(name.into()).into())
 }
 
-/// The first [`BINDINGS_MAX`] rows with a prefix.
-pub(crate) fn rows_under(rows: &impl Read, prefix: &Key) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
-    rows_between(rows, prefix.clone(), &prefix.end())
+/// A limit on bindings, in an entry of this version.
+pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
+    if version >= OUTBOXES { limit } else { BINDINGS_MAX }
 }
 
-/// The first [`BINDINGS_MAX`] rows of a range.
+/// The first rows with a prefix.
+pub(crate) fn rows_under(
+    rows: &impl Read,
+    prefix: &Key,
+    most: u64,
+) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
+    rows_between(rows, prefix.clone(), &prefix.end(), most)
+}
+
+/// The first rows of a range.
 pub(crate) fn rows_between(
     rows: &impl Read,
     mut from: Key,
     end: &Key,
+    most: u64,
 ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreError> {
     let mut found = Vec::new();
-    while (found.len() as u64) < BINDINGS_MAX
+    while (found.len() as u64) < most
         && let Some((key, value)) = rows.first(&from, end)?
     {
         from = Key::read(&key)?.next();

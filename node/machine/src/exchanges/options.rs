@@ -32,7 +32,7 @@ impl Adapter {
     pub(crate) fn adapt(&self, message: &Message) -> Option<Message> {
         let Self(settings, options) = self;
         let priority = message.priority.min(match options.max_priority {
-            _ if !settings.priorities => 0,
+            _ if !settings.priorities || message.priority <= options.normal_priority => 0,
             0 => PRIORITY_MAX,
             most => most,
         });

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{find, rows_under};
+use super::{counts, find, limit_in, rows_under};
+use crate::limits::{BINDINGS_MAX, TARGET_BINDINGS_MAX};
 use crate::names::Name;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, OwnedBinding};
@@ -16,7 +17,11 @@ pub(crate) fn bindings_to<S: Store>(
     to_exchange: bool,
     name: &str,
 ) -> Result<(), StoreError> {
-    let all = rows_under(&tx.rows, &key::bindings_to(namespace, to_exchange, name))?;
+    let all = rows_under(
+        &tx.rows,
+        &key::bindings_to(namespace, to_exchange, name),
+        limit_in(tx.version, TARGET_BINDINGS_MAX),
+    )?;
     bindings(tx, namespace, all.into_iter().map(|(_, row)| row).collect())
 }
 
@@ -34,7 +39,7 @@ pub(crate) fn bindings<S: Store>(
         {
             exchange(tx, namespace, &source)?;
             rows.extend(
-                rows_under(&tx.rows, &key::bindings_to(namespace, true, &source))?
+                rows_under(&tx.rows, &key::bindings_to(namespace, true, &source), BINDINGS_MAX)?
                     .into_iter()
                     .map(|(_, row)| row),
             );
@@ -54,6 +59,8 @@ pub(crate) fn binding<S: Store>(
     };
     tx.rows.delete(row)?;
     tx.rows.remove(&key::bound(namespace, &binding), row)?;
+    counts::removed(tx, &key::bindings_to(namespace, binding.to_exchange, &binding.target))?;
+    counts::removed(tx, &key::prefix_of_binding(row)?)?;
     let counts = tx.namespace(namespace)?;
     counts.cascading = counts.cascading.saturating_sub(cascades.into());
     counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);

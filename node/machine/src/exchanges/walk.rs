@@ -5,10 +5,16 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::{matching, rows_under};
-use crate::command::{ExchangeKind, Permission, Subject};
+use quorate_terms::routing::DELAY_HEADER;
+
+use super::matching::{self, Headers};
+use super::{limit_in, rows_under};
+use crate::command::ExchangeKind;
 use crate::error::Stop;
-use crate::limits::{COMMAND_ROWS_MAX, ROUTING_KEY_BYTES_MAX, TRANSACTION_REACH_MAX};
+use crate::limits::{
+    COMMAND_ROWS_MAX, DELAY_MS_MAX, FAN_OUT_MAX, ROUTING_KEY_BYTES_MAX, ROUTING_ROWS_MAX,
+    TRANSACTION_REACH_MAX,
+};
 use crate::message::Message;
 use crate::names::Name;
 use crate::owner::Owners;
@@ -25,24 +31,26 @@ pub(crate) type Targets = Rc<[(String, QueueId)]>;
 /// Routes the messages of one command, with a bound on the work for all of them.
 pub(crate) struct Walk<'m> {
     namespace: u32,
-    until: u64,
+    begun: u64,
     owners: Owners,
     ignores_owners: bool,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
     /// Results that did not depend on headers, by exchange and routing keys.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
+    /// The exchanges so far that delay what is published to them.
+    delaying: BTreeSet<String>,
 }
 
 impl<'m> Walk<'m> {
     pub(crate) fn new<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
-        let until = tx.rows.touched() + COMMAND_ROWS_MAX;
         Self {
             namespace,
-            until,
-            owners: Owners::default(),
+            begun: tx.rows.touched(),
+            owners: Owners::of_topology(tx.version),
             ignores_owners: false,
             bindings: BTreeMap::new(),
             known: BTreeMap::new(),
+            delaying: BTreeSet::new(),
         }
     }
 
@@ -69,18 +77,18 @@ impl<'m> Walk<'m> {
         }
         let (names, by_headers) = if exchange.is_empty() {
             (keys.iter().map(Cow::to_string).collect(), false)
-        } else if super::get(&tx.rows, self.namespace, exchange)?.exchange.internal && !is_dead_letter {
-            let problem = format!("cannot publish to internal exchange {exchange:?}").into();
-            return Err(Refusal::Invalid { field: "exchange", problem }.into());
         } else {
+            let first = super::get(&tx.rows, self.namespace, exchange)?.exchange;
+            if first.internal && !is_dead_letter {
+                let problem = format!("cannot publish to internal exchange {exchange:?}").into();
+                return Err(Refusal::Invalid { field: "exchange", problem }.into());
+            }
+            self.delaying.extend(first.delays.then(|| exchange.to_string()));
             self.follow(tx, exchange, keys, message)?
         };
-        if names.len() as u64 > TRANSACTION_REACH_MAX && !(is_dead_letter && tx.version >= OUTBOXES) {
-            return Err(Refusal::LimitReached {
-                what: "queues for one message",
-                limit: TRANSACTION_REACH_MAX,
-            }
-            .into());
+        let limit = if tx.version >= OUTBOXES { FAN_OUT_MAX } else { TRANSACTION_REACH_MAX };
+        if names.len() as u64 > limit && !(is_dead_letter && tx.version >= OUTBOXES) {
+            return Err(Refusal::LimitReached { what: "queues for one message", limit }.into());
         }
         let (namespace, mut targets) = (self.namespace, Vec::new());
         for name in names {
@@ -96,6 +104,20 @@ impl<'m> Walk<'m> {
         Ok(targets)
     }
 
+    /// The delay that its exchange gives a message, once its [targets](Self::targets) are known.
+    pub(crate) fn delay_ms(&self, message: &Message) -> Option<u64> {
+        if self.delaying.is_empty()
+            || message.deliver_at_ms != 0
+            || !self.delaying.contains(&*message.exchange())
+        {
+            return None;
+        }
+        let given = Headers::of(message, true).value(DELAY_HEADER)?;
+        // Some clients send a float. A negative delay becomes 0.
+        let delay_ms = str::from_utf8(given).ok()?.split('.').next()?.parse::<u64>().ok()?;
+        Some(delay_ms.min(DELAY_MS_MAX)).filter(|delay_ms| *delay_ms > 0)
+    }
+
     /// The names of the queues, and whether a headers exchange was on the way.
     fn follow<S: Store>(
         &mut self,
@@ -104,7 +126,7 @@ impl<'m> Walk<'m> {
         keys: &[Cow<'_, str>],
         message: &Message,
     ) -> Result<(BTreeSet<String>, bool), Stop> {
-        let (mut queues, mut by_headers) = (BTreeSet::new(), false);
+        let (mut queues, mut by_headers, mut headers) = (BTreeSet::new(), false, Headers::default());
         let (mut next, mut seen) = (BTreeSet::from([first.to_owned()]), BTreeSet::new());
         while let Some(name) = next.pop_first() {
             if !seen.insert(name.clone()) {
@@ -112,18 +134,22 @@ impl<'m> Walk<'m> {
             }
             let Some(row) = super::find(&tx.rows, self.namespace, &name)? else { continue };
             let (kind, mut is_routed) = (row.exchange.kind(), false);
-            by_headers |= kind == ExchangeKind::Headers;
+            if kind == ExchangeKind::Headers && !std::mem::replace(&mut by_headers, true) {
+                headers = Headers::of(message, tx.version >= OUTBOXES);
+                tx.rows.work(if tx.version >= OUTBOXES { headers.len() as u64 / 4 } else { 0 });
+            }
             for key in keys {
                 for lookup in matching::candidates(kind, key) {
+                    let found = self.under(tx, &name, lookup)?;
+                    tx.rows.work(cost(tx.version, found, key));
+                    self.check(tx)?;
                     for OwnedBinding { binding, .. } in self.under(tx, &name, lookup)? {
-                        tx.rows.work(1 + (binding.key.len() * key.len() / 2048) as u64);
-                        if matching::matches(kind, binding, key, message) {
+                        if matching::matches(kind, binding, key, &headers) {
                             if binding.to_exchange { &mut next } else { &mut queues }
                                 .insert(binding.target.clone());
                             is_routed = true;
                         }
                     }
-                    self.check(tx)?;
                 }
             }
             let alternate = row.exchange.alternate;
@@ -138,7 +164,7 @@ impl<'m> Walk<'m> {
         Ok((queues, by_headers))
     }
 
-    /// The bindings under a lookup key whose owners may still read the exchange.
+    /// The bindings under a lookup key whose owners still have the permissions for them.
     fn under<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
@@ -151,15 +177,10 @@ impl<'m> Walk<'m> {
             Entry::Vacant(vacant) => vacant,
         };
         let mut found = Vec::new();
-        for (key, value) in rows_under(&tx.rows, &prefix)? {
+        for (key, value) in rows_under(&tx.rows, &prefix, limit_in(tx.version, FAN_OUT_MAX))? {
             let row: OwnedBinding = row::decode(&key, value)?;
             if row.binding.source == source
-                && self.owners.may(
-                    &tx.rows,
-                    row.owner.as_ref().filter(|_| !self.ignores_owners),
-                    Permission::Consume,
-                    Subject::Queue(source),
-                )?
+                && (self.ignores_owners || self.owners.may_bind(&tx.rows, &row)?)
             {
                 found.push(row);
             }
@@ -169,10 +190,20 @@ impl<'m> Walk<'m> {
 
     fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Refusal> {
         let what = "bindings and exchanges visited to route one batch";
-        if tx.rows.touched() <= self.until {
+        let limit = if tx.version >= OUTBOXES { ROUTING_ROWS_MAX } else { COMMAND_ROWS_MAX };
+        if tx.rows.touched() - self.begun <= limit {
             Ok(())
         } else {
-            Err(Refusal::LimitReached { what, limit: COMMAND_ROWS_MAX })
+            Err(Refusal::LimitReached { what, limit })
         }
     }
+}
+
+/// The work of comparing a message with these bindings, in rows.
+fn cost(version: u32, bindings: &[OwnedBinding], key: &str) -> u64 {
+    let of_keys = bindings.iter().map(|row| (row.binding.key.len() * key.len() / 2048) as u64).sum::<u64>();
+    if version < OUTBOXES {
+        return of_keys + bindings.len() as u64;
+    }
+    of_keys + bindings.iter().map(|row| 1 + row.binding.headers.len() as u64).sum::<u64>().div_ceil(4)
 }

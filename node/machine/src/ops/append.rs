@@ -4,6 +4,8 @@
 //! therefore splits the chunk. Messages that need their own rows are also split into several chunks, because
 //! those rows are all deleted together with their chunk.
 
+use std::borrow::Cow;
+
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_simpoint::{Bug, local_clock_ms, planted};
@@ -19,12 +21,13 @@ use crate::subs::capacity::{check_room, make_room};
 use crate::subs::chunks::{expiries, note_expiry};
 use crate::subs::scan::look_at_new;
 use crate::subs::skip::skip_lost;
-use crate::subs::{retain, sweep, trace};
+use crate::subs::{ready_limit, retain, sweep, trace};
 use crate::tables::chunk::{Chunk, Columns};
 use crate::tables::hash::{hash_of, id_of, lane_of};
+use crate::tables::row::{self, Link};
 use crate::tables::{EventKind, QueueId, key};
 use crate::tx::Tx;
-use crate::{ids, tables::row};
+use crate::{ids, shared};
 
 /// Messages for a queue: their encoded lengths, their bytes back to back, and what there is in any of them.
 #[derive(Clone, Copy)]
@@ -36,9 +39,34 @@ pub(super) struct Messages<'a> {
     pub(super) producer: u64,
     /// A forward rule publishes them.
     pub(super) forwarded: bool,
+    /// They were accepted earlier, so backpressure does not apply to them.
+    pub(super) is_copy: bool,
+    /// They are one message, whose shared body is missing from `lengths` and `bytes`.
+    pub(super) link: Option<Link>,
 }
 
-impl Messages<'_> {
+impl<'a> Messages<'a> {
+    /// As a client publishes them.
+    pub(super) fn new(lengths: &'a [u32], bytes: &'a Bytes, attributes: u32, producer: u64) -> Self {
+        Self { lengths, bytes, attributes, producer, forwarded: false, is_copy: false, link: None }
+    }
+
+    fn omitted(&self) -> u32 {
+        self.link.map_or(0, Link::omitted)
+    }
+
+    /// The lengths with a shared body.
+    fn whole_lengths(&self) -> Cow<'a, [u32]> {
+        match self.link {
+            Some(link) => self.lengths.iter().map(|length| length + link.omitted()).collect(),
+            None => self.lengths.into(),
+        }
+    }
+
+    fn body_sizes(&self) -> Vec<u32> {
+        self.each().map(|message| self.link.map_or(message.body.len() as u32, |link| link.bytes)).collect()
+    }
+
     /// Whether a queue takes what is special about them.
     pub(super) fn check_attributes<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
         if self.attributes & PRIORITISED != 0 && !tx.queue(queue)?.settings.priorities {
@@ -122,12 +150,15 @@ pub(super) fn plan<'a, S: Store>(
         let ids: Vec<u128> = messages.each().map(|message| id_of(&message.id)).collect();
         known = ids::resolve(tx, queue, &ids)?;
     }
-    if known.iter().any(Option::is_some) {
-        let fresh = messages.lengths.iter().zip(&known).filter(|(_, known)| known.is_none());
-        let fresh: Vec<u32> = fresh.map(|(length, _)| *length).collect();
-        check_room(tx, queue, &fresh, messages.forwarded)?;
-    } else {
-        check_room(tx, queue, messages.lengths, messages.forwarded)?;
+    let fresh = |all: &[u32]| -> Vec<u32> {
+        let is_fresh = |(at, _): &(usize, &u32)| known.get(*at).is_none_or(Option::is_none);
+        all.iter().enumerate().filter(is_fresh).map(|(_, size)| *size).collect()
+    };
+    let lengths = messages.whole_lengths();
+    let lengths = if known.is_empty() { lengths } else { fresh(&lengths).into() };
+    check_room(tx, queue, (&lengths, messages.omitted()), messages.is_copy)?;
+    if !lengths.is_empty() {
+        ready_limit::check_room(tx, queue, || fresh(&messages.body_sizes()))?;
     }
     Ok(Plan { queue, messages, known, is_deferred: false })
 }
@@ -164,7 +195,8 @@ impl Plan<'_> {
         if positions.iter().any(|run| !run.duplicate) {
             let new = known.iter().filter(|known| known.is_none()).count();
             let count = if known.is_empty() { lengths.len() } else { new };
-            make_room(tx, queue, (count as u64, bytes.len() as u64))?;
+            ready_limit::make_room(tx, queue, count as u64)?;
+            make_room(tx, queue, (count as u64, bytes.len() as u64 + u64::from(messages.omitted())))?;
             superseded.sort_unstable();
             sweep::after_publish(tx, queue, &superseded)?;
         }
@@ -202,14 +234,19 @@ pub(super) fn write<S: Store>(
     let priority_max = if tx.version >= crate::versions::EXCHANGES { PRIORITY_MAX } else { 9 };
     let queue = tx.queue(id)?;
     let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
-    let row = Chunk::encode(published_at_ms, queue.bytes_published, lengths, bytes, &columns);
+    let row =
+        Chunk::encode(published_at_ms, queue.bytes_published, &messages.whole_lengths(), bytes, &columns);
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
-    queue.bytes_published += bytes.len() as u64;
+    queue.bytes_published += bytes.len() as u64 + u64::from(messages.omitted());
     let key = key::chunk(id, first_position);
     let chunk = Chunk::decode(&key, row.clone())?;
     tx.rows.insert(&key, row)?;
     tx.rows.insert(&key::body(id, first_position), bytes.clone())?;
+    if let Some(link) = messages.link {
+        shared::link(tx, id, first_position, link)?;
+    }
+    ready_limit::note_sizes(tx, id, first_position, || messages.body_sizes())?;
     for (position, message_id) in (first_position..).zip(&columns.ids) {
         if *message_id != 0 {
             tx.rows.put(&key::message_id(id, *message_id), row::of_u64(position))?;

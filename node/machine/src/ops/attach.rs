@@ -13,7 +13,7 @@ use crate::quotas;
 use crate::reply::{Attached, Refusal, Reply};
 use crate::settings::in_range;
 use crate::store::Store;
-use crate::subs::{following, runs};
+use crate::subs::{following, runs, standby};
 use crate::tables::row::{self, Consumer, Ids, Sub};
 use crate::tables::{SubId, key};
 use crate::tx::Tx;
@@ -37,7 +37,10 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         }
         (over, _) => add(tx, sub, session, over)?,
     };
-    tx.sub(sub)?.change_role(before.unwrap_or_default(), role);
+    let row = tx.sub(sub)?;
+    row.change_role(before.unwrap_or_default(), role);
+    row.ranked = command.priority != 0 || row.ranked && row.consumers > 1;
+    let standby = row.single_active && role != Role::Passive;
     let credit = credit_in(tx.sub(sub)?, command.credit);
     tx.set_consumer(consumer, |row| {
         if let Some(row) = row {
@@ -47,8 +50,10 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
             row.session_timeout_ms = session_timeout_ms;
             row.label = command.name;
             row.role = role.into();
+            (row.priority, row.discards, row.standby) = (command.priority, command.discards, standby);
         }
     })?;
+    standby::elect(tx, sub)?;
     tx.touch(sub);
     let generation = tx.consumer(consumer)?.generation;
     tx.effects.push(Effect::Attached { consumer, generation, session_timeout_ms });

@@ -1,32 +1,54 @@
 //! The limits on the work of one transaction.
 
+use std::collections::BTreeSet;
+
 use crate::error::Stop;
-use crate::limits::{COMMAND_ROWS_MAX, TRANSACTION_REACH_MAX};
+use crate::limits::{COMMAND_ROWS_MAX, ROUTING_ROWS_MAX, TRANSACTION_REACH_MAX};
 use crate::reply::Refusal;
-use crate::store::Store;
+use crate::store::{Store, StoreError};
 use crate::tables::QueueId;
 use crate::tx::Tx;
 
-/// What a transaction is bounded by that only the state tells: nothing of it can be left to the next entry.
+/// What a transaction is bounded by that only the state tells.
 pub(super) struct Bounds {
     /// Rows that were touched before it.
     pub(super) begun: u64,
+    rows_max: u64,
     /// Subscriptions of the queues that it published to.
-    pub(super) reached: u64,
+    reached: u64,
+    /// The queues whose copies are left to later entries.
+    pub(super) deferred: BTreeSet<QueueId>,
 }
 
 impl Bounds {
+    pub(super) fn new(begun: u64) -> Self {
+        Self { begun, rows_max: COMMAND_ROWS_MAX, reached: 0, deferred: BTreeSet::new() }
+    }
+
+    /// Adds room for routing, which cannot be left to later entries.
+    pub(super) fn allow_routing(&mut self) {
+        self.rows_max = COMMAND_ROWS_MAX + ROUTING_ROWS_MAX;
+    }
+
     pub(super) fn check<S: Store>(&self, tx: &Tx<'_, S>) -> Result<(), Stop> {
-        if tx.rows.touched() - self.begun <= COMMAND_ROWS_MAX {
+        if tx.rows.touched() - self.begun <= self.rows_max {
             return Ok(());
         }
         let what = "rows that a transaction touches (settle, publish or put less in it)";
-        Err(Refusal::LimitReached { what, limit: COMMAND_ROWS_MAX }.into())
+        Err(Refusal::LimitReached { what, limit: self.rows_max }.into())
+    }
+
+    /// Whether a queue can get its routed messages in this entry.
+    pub(super) fn has_room<S: Store>(&self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+        Ok(self.deferred.is_empty()
+            && tx.rows.touched() - self.begun <= COMMAND_ROWS_MAX
+            && self.reached + tx.queue(queue)?.subs.len() as u64 <= TRANSACTION_REACH_MAX)
     }
 
     pub(super) fn reach<S: Store>(&mut self, tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
         self.reached += tx.queue(queue)?.subs.len() as u64;
-        if self.reached <= TRANSACTION_REACH_MAX {
+        // A later batch must not overtake deferred copies.
+        if self.reached <= TRANSACTION_REACH_MAX && !self.deferred.contains(&queue) {
             return Ok(());
         }
         let what = "subscriptions that the publishes of a transaction reach";

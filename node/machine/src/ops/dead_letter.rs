@@ -1,25 +1,25 @@
 //! Publishes a message that a queue gave up on to the queue's dead-letter exchange.
 
 use bytes::Bytes;
-use prost::Message as _;
-use quorate_simpoint::{Bug, planted};
 use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER, is_at_most_once};
 
-use super::append::{self, Messages};
+use super::copies::Copies;
+use super::fan_out;
 use super::forward::Sent;
 use crate::command::{DeadLetter, ForwardOn};
 use crate::error::Stop;
 use crate::exchanges::options::{self, Adapter};
 use crate::exchanges::walk::Walk;
-use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, LONG_ROW_BYTES, ROUTING_KEY_BYTES_MAX};
-use crate::message::{Header, Message, attributes};
-use crate::names::Name;
+use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
+use crate::message::{Header, Message};
 use crate::outbox;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Unsent};
+use crate::tables::row::{Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
+
+const CYCLE: Sent = Sent::Dropped("it came from there");
 
 /// `permits` says whether the owners may publish to a queue or exchange. `was_unroutable`: the last attempt
 /// could not route it.
@@ -31,33 +31,13 @@ pub(super) fn publish<S: Store>(
     was_unroutable: bool,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
 ) -> Result<Sent, StoreError> {
-    let (copy, visited) = match prepare(tx, of, to, message) {
+    let (mut copy, visited) = match prepare(tx, of, to, message) {
         Ok(prepared) => prepared,
         Err(why) => return Ok(Sent::Dropped(why)),
     };
     let (keeps, until) = (tx.version >= OUTBOXES, tx.rows.touched() + COMMAND_ROWS_MAX);
-    let mut send = |tx: &mut Tx<'_, S>, name: &str, id: QueueId| {
-        if !permits(tx, if to.exchange.is_empty() { name } else { &to.exchange })? {
-            Ok(Sent::Blocked(Blocked::NotPermitted))
-        } else if visited.iter().any(|queue| queue == name) {
-            Ok(Sent::Dropped("it came from there"))
-        } else if tx.rows.touched() > until {
-            Ok(if keeps {
-                Sent::Blocked(Blocked::Unspecified)
-            } else {
-                Sent::Dropped("its copies are too large")
-            })
-        } else {
-            append(tx, id, &copy)
-        }
-    };
-    if !of.only.is_empty() {
-        return match row::get_u64(&tx.rows, &key::queue_name(of.namespace, Name::stored(&of.only)?))? {
-            Some(queue) => send(tx, &of.only, QueueId { namespace: of.namespace, queue }),
-            None => Ok(Sent::Blocked(Blocked::NoQueue)),
-        };
-    }
-    let targets = match Walk::new(tx, of.namespace).targets(tx, &copy, true) {
+    let mut walk = Walk::new(tx, of.namespace);
+    let targets = match walk.targets(tx, &copy, true) {
         Ok(targets) if !targets.is_empty() => targets,
         Ok(_) if keeps && drops_unroutable(tx, of, &copy, was_unroutable)? => {
             return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
@@ -65,16 +45,72 @@ pub(super) fn publish<S: Store>(
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    // Each queue has its own outbox, so that a full one does not hold up the others.
-    let (mut result, one) = (Sent::HandedOn, of.only_for(number, ""));
-    for (name, id) in targets.iter() {
-        let one = one.only_for(0, name);
-        let is_behind = keeps && outbox::exists(tx, &one)?;
-        match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { send(tx, name, *id)? } {
-            Sent::Blocked(why) if keeps && !planted(Bug::BlockedCopyDropped) => outbox::push(tx, one, why)?,
-            Sent::Blocked(why) => result = Sent::Dropped(why.as_reason()),
-            Sent::Stored if matches!(result, Sent::Dropped(_)) => {}
-            sent => result = sent,
+    copy.delay_ms = walk.delay_ms(&copy).unwrap_or(0);
+    let mut permits =
+        |tx: &Tx<'_, S>, queue: &str| permits(tx, if to.exchange.is_empty() { queue } else { &to.exchange });
+    if !keeps {
+        let copies = Copies::of_dead_letter(tx, of.namespace, copy, targets.len())?;
+        return store_or_drop(tx, &copies, (&targets, &visited), until, permits);
+    }
+    for (queue, _) in targets.iter().take(if to.exchange.is_empty() { usize::MAX } else { 1 }) {
+        if !permits(tx, queue)? {
+            return Ok(Sent::Blocked(Blocked::NotPermitted));
+        }
+    }
+    let fresh = targets.iter().filter(|(queue, _)| !visited.contains(queue));
+    let fresh: Vec<Target> =
+        fresh.map(|(queue, _)| Target { queue: queue.clone(), numbers: vec![0] }).collect();
+    let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh.len())?;
+    let sent = spread(tx, &mut copies, &fan_out::like(of, number), &fresh, until)?;
+    copies.release(tx)?;
+    Ok(if fresh.len() < targets.len() { CYCLE } else { sent })
+}
+
+/// Gives the first queues their copies, and leaves the rest to later entries.
+fn spread<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    targets: &[Target],
+    until: u64,
+) -> Result<Sent, StoreError> {
+    // It must not overtake an earlier dead letter whose fan-out is not complete.
+    let at_once = if outbox::exists(tx, of)? { 0 } else { tx.copies_at_once().min(targets.len()) };
+    let (mut result, mut done) = (Sent::HandedOn, 0);
+    while done < at_once && tx.rows.touched() <= until {
+        result = match fan_out::first_attempt(tx, copies, of, &targets[done])? {
+            Sent::HandedOn => result,
+            sent => sent,
+        };
+        done += 1;
+    }
+    fan_out::defer(tx, copies, of, &targets[done..])?;
+    Ok(result)
+}
+
+/// Entries before version 6 drop the copies that they cannot store.
+fn store_or_drop<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &Copies,
+    (targets, visited): (&[(String, QueueId)], &[String]),
+    until: u64,
+    mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
+) -> Result<Sent, StoreError> {
+    let mut result = Sent::Stored;
+    for (queue, id) in targets {
+        if !permits(tx, queue)? {
+            result = Sent::Dropped(Blocked::NotPermitted.as_reason());
+        } else if visited.contains(queue) {
+            result = CYCLE;
+        } else if tx.rows.touched() > until {
+            result = Sent::Dropped("its copies are too large");
+        } else {
+            let adapter = Adapter::of(tx, *id)?;
+            match copies.append(tx, *id, &adapter, &[0]) {
+                Ok(_) => {}
+                Err(Stop::Refused(_)) => result = Sent::Dropped("a queue rejected it"),
+                Err(Stop::Store(error)) => return Err(error),
+            }
         }
     }
     Ok(result)
@@ -181,25 +217,4 @@ fn copy(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'
     copy.headers.extend(further.map(|key| header(ROUTING_KEY_HEADER, key)));
     copy.headers.extend(deaths.iter().map(|death| header(DEATH_HEADER, death.encode().as_bytes())));
     copy
-}
-
-fn append<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, copy: &Message) -> Result<Sent, StoreError> {
-    let adapted = Adapter::of(tx, id)?.adapt(copy);
-    let copy = adapted.as_ref().unwrap_or(copy);
-    let bytes = Bytes::from(copy.encode_to_vec());
-    tx.rows.work((bytes.len() / LONG_ROW_BYTES) as u64);
-    let lengths = [bytes.len() as u32];
-    let messages = Messages {
-        lengths: &lengths,
-        bytes: &bytes,
-        attributes: attributes(copy),
-        producer: 0,
-        forwarded: true,
-    };
-    match messages.check_attributes(tx, id).and_then(|()| append::plan(tx, id, messages)) {
-        Ok(plan) => plan.carry_out(tx).map(|_| Sent::Stored),
-        Err(Stop::Refused(refusal)) if tx.version >= OUTBOXES => Ok(Sent::refused(&refusal)),
-        Err(Stop::Refused(_)) => Ok(Sent::Dropped("a queue rejected it")),
-        Err(Stop::Store(error)) => Err(error),
-    }
 }

@@ -7,7 +7,7 @@ use crate::effect::Effect;
 use crate::error::Done;
 use crate::reply::Reply;
 use crate::store::Store;
-use crate::subs::{following, session_end};
+use crate::subs::{following, session_end, standby};
 use crate::tx::Tx;
 
 pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
@@ -15,6 +15,7 @@ pub(crate) fn detach<S: Store>(tx: &mut Tx<'_, S>, command: Detach) -> Done {
     let was_active = tx.consumer(command.consumer)?.role() != crate::command::Role::Passive;
     session_end::begin(tx, sub, command.consumer, command.died)?;
     following::forget(tx, command.consumer)?;
+    standby::elect(tx, sub)?;
     tx.effects.push(Effect::Ended { consumer: command.consumer });
     tx.touch(sub);
     super::lifetime::used(tx, sub.queue, was_active)?;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::command::{Bind, DeclareExchange, RemoveExchange};
+use crate::command::{Bind, Binding, DeclareExchange, Exchange, RemoveExchange};
 use crate::error::{Done, Stop};
-use crate::exchanges::{self, matching, remove, rows_under};
-use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX, TOPOLOGY_OVERHEAD_BYTES};
+use crate::exchanges::{self, counts, matching, remove, rows_under};
+use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX, FAN_OUT_MAX, TARGET_BINDINGS_MAX, TOPOLOGY_OVERHEAD_BYTES};
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store};
@@ -18,7 +18,9 @@ use crate::{lookup, owner, quotas};
 
 pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareExchange) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
-    if exchanges::find(&tx.rows, namespace, &command.name)?.is_none() {
+    if command.replace {
+        replace(tx, namespace, command)?;
+    } else if exchanges::find(&tx.rows, namespace, &command.name)?.is_none() {
         below("exchanges in a namespace", tx.namespace(namespace)?.exchanges, EXCHANGES_MAX)?;
         let row = OwnedExchange {
             charged_bytes: charge(tx, namespace, command.name.len() + command.exchange.encoded_len())?,
@@ -31,14 +33,42 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     Ok(Reply::Done)
 }
 
+/// Changes an exchange's alternate and labels. The rest determines where its bindings are stored.
+fn replace<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, command: &DeclareExchange) -> Result<(), Stop> {
+    let mut row = exchanges::get(&tx.rows, namespace, &command.name)?;
+    unless_built_in(&command.name, "changed")?;
+    row.owner = match row.exchange.alternate == command.exchange.alternate {
+        true if row.owner.is_none() => None,
+        true => owner::joined(tx, &command.namespace, row.owner.as_ref())?,
+        false => owner::current(tx, &command.namespace),
+    };
+    (row.exchange.alternate, row.exchange.labels) =
+        (command.exchange.alternate.clone(), command.exchange.labels.clone());
+    let bytes = TOPOLOGY_OVERHEAD_BYTES + (command.name.len() + row.exchange.encoded_len()) as u64;
+    let counts = tx.namespace(namespace)?;
+    let total = (counts.topology_bytes + bytes).saturating_sub(row.charged_bytes);
+    if bytes > row.charged_bytes {
+        quotas::check("bytes", total, counts.quotas().bytes)?;
+    }
+    (counts.topology_bytes, row.charged_bytes) = (total, bytes);
+    Ok(tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?)
+}
+
+fn unless_built_in(name: &str, verb: &str) -> Result<(), Refusal> {
+    match exchanges::BUILT_IN.iter().any(|(built_in, _)| *built_in == name) {
+        true => Err(Refusal::Invalid {
+            field: "name",
+            problem: format!("a built-in exchange cannot be {verb}").into(),
+        }),
+        false => Ok(()),
+    }
+}
+
 pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExchange) -> Done {
     let (namespace, name) = (lookup::namespace(&tx.rows, &command.namespace)?, &command.name);
     exchanges::get(&tx.rows, namespace, name)?;
-    if exchanges::BUILT_IN.iter().any(|(built_in, _)| built_in == name) {
-        let problem = "a built-in exchange cannot be deleted".into();
-        return Err(Refusal::Invalid { field: "name", problem }.into());
-    }
-    let own = rows_under(&tx.rows, &key::bindings_from(namespace, name))?;
+    unless_built_in(name, "deleted")?;
+    let own = rows_under(&tx.rows, &key::bindings_from(namespace, name), BINDINGS_MAX)?;
     if command.if_unused && !own.is_empty() {
         return Err(Refusal::InUse { name: name.clone(), what: "bindings" }.into());
     }
@@ -58,12 +88,19 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     let index = key::bound(namespace, binding);
     let known = tx.rows.get(&index)?;
     if command.remove {
-        remove::bindings(tx, namespace, known.into_iter().collect())?;
+        let twin = if binding.labels.is_empty() { None } else { unlabelled_twin(tx, namespace, binding)? };
+        remove::bindings(tx, namespace, known.into_iter().chain(twin).collect())?;
         return Ok(Reply::Done);
     }
     let kind = exchanges::get(&tx.rows, namespace, &binding.source)?.exchange.kind();
     let cascades = match binding.to_exchange {
-        true => exchanges::get(&tx.rows, namespace, &binding.target)?.exchange.auto_delete,
+        true => match exchanges::get(&tx.rows, namespace, &binding.target)?.exchange {
+            Exchange { delays: true, .. } => {
+                let problem = "an exchange that delays messages cannot be the target of a binding".into();
+                return Err(Refusal::Invalid { field: "target", problem }.into());
+            }
+            target => target.auto_delete,
+        },
         false => lookup::queue(&tx.rows, &command.namespace, &binding.target).map(|_| false)?,
     };
     let lookup = matching::lookup_key(kind, &binding.key);
@@ -71,14 +108,16 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     let before: Option<OwnedBinding> = if tx.version >= OUTBOXES { row::get(&tx.rows, &row)? } else { None };
     let mut charged_bytes = before.as_ref().map_or(0, |before| before.charged_bytes);
     if known.is_none() {
-        for (what, all) in [
-            ("bindings to one target", key::bindings_to(namespace, binding.to_exchange, &binding.target)),
-            (
-                "bindings of an exchange with the same key or prefix",
-                key::bindings_under(namespace, &binding.source, lookup),
-            ),
+        let to_target = key::bindings_to(namespace, binding.to_exchange, &binding.target);
+        let with_key = key::bindings_under(namespace, &binding.source, lookup);
+        let mut counted = Vec::new();
+        for (what, prefix, limit) in [
+            ("bindings to one target", to_target, TARGET_BINDINGS_MAX),
+            ("bindings of an exchange with the same key or prefix", with_key, FAN_OUT_MAX),
         ] {
-            below(what, rows_under(&tx.rows, &all)?.len() as u64, BINDINGS_MAX)?;
+            let count = counts::of(tx, &prefix)?;
+            below(what, count, exchanges::limit_in(tx.version, limit))?;
+            counted.push((prefix, count));
         }
         if cascades {
             below("bindings to auto-delete exchanges", tx.namespace(namespace)?.cascading, BINDINGS_MAX)?;
@@ -88,11 +127,20 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             tx.namespace(namespace)?.cascading += 1;
         }
         tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
+        counted.iter().try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
     }
     // Binding again adds an owner, so that an application can change its user. Earlier versions replace it.
     let owner = owner::joined(tx, &command.namespace, before.and_then(|before| before.owner).as_ref())?;
     tx.put_message(&row, &OwnedBinding { binding: binding.clone(), owner, cascades, charged_bytes })?;
     Ok(Reply::Done)
+}
+
+/// The row of the same binding from before version 6, which could not record its labels.
+fn unlabelled_twin<S: Store>(tx: &Tx<'_, S>, namespace: u32, of: &Binding) -> Result<Option<Bytes>, Stop> {
+    let twin = Binding { labels: Vec::new(), ..of.clone() };
+    let Some(place) = tx.rows.get(&key::bound(namespace, &twin))? else { return Ok(None) };
+    let row: Option<OwnedBinding> = row::get(&tx.rows, &Key::read(&place)?)?;
+    Ok(row.is_some_and(|row| row.charged_bytes == 0).then_some(place))
 }
 
 /// Counts a new exchange or binding of this encoded size against the byte quota. Returns what it costs.

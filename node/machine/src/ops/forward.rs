@@ -8,10 +8,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
-use super::{dead_letter, forward_rule, retry_copies};
+use super::copies::Copies;
+use super::{dead_letter, fan_out, forward_rule, retry_copies};
 use crate::limits::{FORWARD_ROWS_MIN, FORWARDS_WAITING_MAX};
 use crate::message::Message;
-use crate::outbox;
 use crate::owner::Owners;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
@@ -22,6 +22,7 @@ use crate::tables::{Blocked, EventKind, Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
+use crate::{outbox, shared};
 
 /// The result of one attempt to copy a message.
 #[derive(Clone, Copy)]
@@ -136,7 +137,7 @@ fn forget_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreEr
         let Some((garbage, value)) = tx.rows.first(&all, &all.end())? else { break };
         let mut fields = key::Fields::of(&garbage);
         let first_position = fields.u64()?;
-        outbox::release_body(tx, fields.queue()?, first_position)?;
+        shared::release_body(tx, fields.queue()?, first_position)?;
         tx.rows.remove(&Key::read(&garbage)?, &value)?;
         begun = true;
     }
@@ -150,6 +151,8 @@ pub(super) struct Copier {
     fresh: VecDeque<Unsent>,
     /// The body that was read last: consecutive messages mostly share one.
     body: Option<(QueueId, u64, Bytes)>,
+    /// The staged messages that were read last.
+    staged: Copies,
 }
 
 impl Copier {
@@ -187,7 +190,16 @@ impl Copier {
         successor: Option<&Owner>,
         before: Blocked,
     ) -> Result<Sent, StoreError> {
-        let mut owners = Owners::default();
+        if of.staged != 0 {
+            if self.staged.staged != of.staged {
+                self.staged = Copies::load(&tx.rows, of)?;
+            }
+            let sent = fan_out::resume(tx, &mut self.staged, of, number)?;
+            take_noted(tx, &mut self.fresh);
+            return Ok(sent);
+        }
+        let mut owners =
+            if of.dead_letter.is_some() { Owners::of_topology(tx.version) } else { Owners::default() };
         let mut permits = |tx: &Tx<'_, S>, to: &str| {
             let mut may = |owner| owners.may_forward(&tx.rows, owner, (&of.from_queue, to));
             Ok(may(of.owner.as_ref())? || successor.is_some() && may(successor)?)
@@ -213,7 +225,10 @@ impl Copier {
             _ => {
                 let missing =
                     || StoreError(format!("{queue:?}: missing body at {chunk} for a pending forward"));
-                let body = rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
+                let mut body = rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
+                if (body.len() as u64) < of.bytes(1) {
+                    body = shared::join(rows, queue, chunk, body)?;
+                }
                 self.body = Some((queue, chunk, body.clone()));
                 body
             }
@@ -249,7 +264,7 @@ impl Sent {
             Self::Blocked(why) => Err(why.as_reason()),
             Self::Dropped(why) => Err(why),
         };
-        account(tx, of, &Run::fresh(of.first_position + number as u64, 1, State::Ready), done)
+        account(tx, of, &Run::fresh(of.position(number), 1, State::Ready), done)
     }
 }
 

@@ -42,13 +42,9 @@ fn append<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent, position: u64, message: Mes
     }
     let bytes = Bytes::from(copy.encode_to_vec());
     let lengths = [bytes.len() as u32]; // no message is nearly that long
-    let messages = Messages {
-        lengths: &lengths,
-        bytes: &bytes,
-        attributes: attributes(&copy),
-        producer: 0,
-        forwarded: tx.version >= OWNERS,
-    };
+    let forwarded = tx.version >= OWNERS;
+    let messages =
+        Messages { forwarded, is_copy: true, ..Messages::new(&lengths, &bytes, attributes(&copy), 0) };
     messages.check_attributes(tx, to)?;
     append::plan(tx, to, messages)?.carry_out(tx)?;
     Ok(())

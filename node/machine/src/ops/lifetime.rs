@@ -1,11 +1,10 @@
 //! Declares queues with options, and deletes those whose lifetime is over.
 
 use bytes::Bytes;
-use quorate_terms::routing::{STRATEGY_LABEL, is_at_most_once};
 
 use super::create_queue::create_queue;
 use super::delete_queue::delete;
-use crate::command::{DeclareQueue, Label, QueueOptions, RenewQueue};
+use crate::command::{DeclareQueue, QueueOptions, RenewQueue};
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
 use crate::names::Name;
@@ -19,20 +18,18 @@ use crate::work::{Kind, Step};
 use crate::{lookup, owner};
 
 pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue) -> Done {
-    let DeclareQueue { create, options } = command;
+    let DeclareQueue { create, options, replace } = command;
     let id = match lookup::queue(&tx.rows, &create.namespace, &create.name) {
-        Err(Stop::Refused(Refusal::UnknownQueue(_))) => {
+        Err(Stop::Refused(Refusal::UnknownQueue(_))) if !replace => {
             create_queue(tx, create)?;
             let id = lookup::queue(&tx.rows, &create.namespace, &create.name)?;
             if *options != QueueOptions::default() {
                 let (name, owner) = (create.name.clone(), owner::current(tx, &create.namespace));
-                tx.put_message(
-                    &key::options(id),
-                    &Options { options: options.clone(), name, owner, expires_at_ms: 0 },
-                )?;
-                tx.queue(id)?.has_options = true;
-                let default = lookup::sub(&tx.rows, id, "")?;
-                tx.sub(default)?.dead_letters = options.dead_letter.is_some();
+                let default =
+                    set(tx, id, &Options { options: options.clone(), name, owner, expires_at_ms: 0 })?;
+                if let Some(default) = default {
+                    tx.sub(default)?.single_active = options.single_active;
+                }
             }
             id
         }
@@ -43,25 +40,42 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
     Ok(Reply::Done)
 }
 
-/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners, and can
-/// switch it to `at-least-once`.
-fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), StoreError> {
-    let Some(mut row) = options::of(tx, id)? else { return Ok(()) };
-    if row.options.dead_letter.is_none() || row.options.dead_letter != command.options.dead_letter {
+/// Declaring a queue again with the same dead-letter exchange makes the caller one of its owners.
+fn redeclare<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &DeclareQueue) -> Result<(), Stop> {
+    let DeclareQueue { create, options, replace } = command;
+    let mut row =
+        options::of(tx, id)?.unwrap_or_else(|| Options { name: create.name.clone(), ..Options::default() });
+    let is_same = row.options.dead_letter == options.dead_letter;
+    if !replace && (!is_same || options.dead_letter.is_none()) {
         return Ok(());
     }
-    if row.owner.is_some() {
-        row.owner = owner::joined(tx, &command.create.namespace, row.owner.as_ref())?.or(row.owner);
+    if !is_same {
+        row.owner = owner::current(tx, &create.namespace);
+    } else if row.owner.is_some() {
+        row.owner = owner::joined(tx, &create.namespace, row.owner.as_ref())?.or(row.owner);
     }
-    let labels = &mut row.options.labels;
-    let asks = |label: &Label| label.name.ends_with(STRATEGY_LABEL) && label.value == "at-least-once";
-    if command.options.labels.iter().any(asks)
-        && is_at_most_once(labels.iter().map(|label| (&*label.name, &*label.value)))
-    {
-        labels.retain(|label| label.name != STRATEGY_LABEL);
-        labels.push(Label { name: STRATEGY_LABEL.into(), value: "at-least-once".into() });
+    if *replace {
+        tx.rows.delete(&key::deadline_unused(std::mem::take(&mut row.expires_at_ms), id))?;
+        row.options = QueueOptions { single_active: row.options.single_active, ..options.clone() };
+        return set(tx, id, &row).map(drop);
     }
-    tx.put_message(&key::options(id), &row)
+    Ok(tx.put_message(&key::options(id), &row)?)
+}
+
+/// Stores a queue's options, and copies into its other rows what they need of them. Returns its `default`
+/// subscription, unless that was deleted.
+fn set<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: &Options) -> Result<Option<SubId>, Stop> {
+    tx.put_message(&key::options(id), row)?;
+    let queue = tx.queue(id)?;
+    (queue.has_options, queue.ready_limit) = (true, row.options.ready_limit);
+    match lookup::sub(&tx.rows, id, "") {
+        Ok(default) => {
+            tx.sub(default)?.dead_letters = row.options.dead_letter.is_some();
+            Ok(Some(default))
+        }
+        Err(Stop::Refused(_)) => Ok(None),
+        Err(failed) => Err(failed),
+    }
 }
 
 pub(crate) fn renew_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RenewQueue) -> Done {

@@ -23,7 +23,7 @@ use crate::versions::PAGED_LANES;
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish { lengths, messages: bytes, attributes, .. } = &command;
     let (lengths, attributes) = (&lengths[..], *attributes);
-    let all = Messages { lengths, bytes, attributes, producer: command.producer, forwarded: false };
+    let all = Messages::new(lengths, bytes, attributes, command.producer);
     let id = match tx.version >= PAGED_LANES {
         true => super::deferred::queue(tx, &command.namespace, &command.queue)?,
         false => lookup::queue(&tx.rows, &command.namespace, &command.queue)?,

@@ -5,18 +5,18 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::command::Put;
+use crate::command::{IDEMPOTENCY_PREFIX, Put};
 use crate::effect::Effect;
 use crate::error::Stop;
-use crate::limits::{KV_BYTES_MAX, KV_KEYS_MAX};
+use crate::limits::KV_KEYS_MAX;
 use crate::names::KvKey;
 use crate::quotas;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Value};
+use crate::tables::row::{self, Namespace, Value};
 use crate::tables::{Key, key};
 use crate::tx::Tx;
-use crate::versions::BATCHED;
+use crate::versions::{BATCHED, OUTBOXES};
 
 /// The version of a key; 0 if it is absent.
 pub(super) fn version<S: Store>(tx: &Tx<'_, S>, namespace: u32, key: KvKey<'_>) -> Result<u64, StoreError> {
@@ -36,8 +36,7 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     let version = counts.last_version;
     let size = |value: &[u8]| (put.key.len() + value.len()) as u64;
     if let Some(old) = &old {
-        counts.kv_keys = counts.kv_keys.saturating_sub(1);
-        counts.kv_bytes = counts.kv_bytes.saturating_sub(size(&old.value));
+        uncount(&mut counts, &put.key, old);
         if old.expires_ms != 0 {
             tx.rows.remove(&key::deadline_kv(old.expires_ms, namespace, name), &[])?;
         }
@@ -46,16 +45,10 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
         *tx.namespace(namespace)? = counts;
         tx.rows.delete(&key)?;
     } else {
-        counts.kv_keys += 1;
-        counts.kv_bytes += size(&put.value);
-        if counts.kv_keys > KV_KEYS_MAX {
-            let what = "keys in the KV of a namespace";
-            return Err(Refusal::LimitReached { what, limit: KV_KEYS_MAX }.into());
-        }
-        if counts.kv_bytes > KV_BYTES_MAX {
-            let what = "bytes in the KV of a namespace";
-            return Err(Refusal::LimitReached { what, limit: KV_BYTES_MAX }.into());
-        }
+        let is_record = tx.version >= OUTBOXES && put.key.starts_with(IDEMPOTENCY_PREFIX);
+        let (keys, bytes) = counts.kv_counters(is_record);
+        (*keys, *bytes) = (*keys + 1, *bytes + size(&put.value));
+        check_growth(tx.namespace(namespace)?, &counts)?;
         let before = old.as_ref().map_or(0, |old| size(&old.value));
         quotas::check_bytes(tx.namespace(namespace)?, size(&put.value).saturating_sub(before))?;
         let expires_ms = if put.ttl_ms == 0 { 0 } else { tx.now_ms.saturating_add(put.ttl_ms) };
@@ -63,7 +56,7 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
             tx.rows.insert(&key::deadline_kv(expires_ms, namespace, name), Bytes::new())?;
         }
         *tx.namespace(namespace)? = counts;
-        let value = Value { version, value: put.value.clone(), expires_ms };
+        let value = Value { version, value: put.value.clone(), expires_ms, is_record };
         let value = value.encode_to_vec().into();
         match tx.version >= BATCHED {
             true => tx.rows.replace(&key, stored.as_deref(), value)?,
@@ -74,6 +67,30 @@ pub(super) fn put<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, put: &Put) -> Re
     Ok(version)
 }
 
+/// Refuses growth beyond a limit. A namespace whose quota was lowered can still overwrite its keys.
+fn check_growth(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
+    let quotas = after.quotas();
+    if after.records > before.records {
+        quotas::check("idempotency_keys", after.records, quotas.idempotency_keys_max())?;
+    }
+    if after.kv_keys > before.kv_keys.max(quotas.keys_max()) {
+        quotas::check("keys", after.kv_keys, quotas.keys)?;
+        return Err(Refusal::LimitReached { what: "keys in the KV of a namespace", limit: KV_KEYS_MAX });
+    }
+    if after.kv_bytes > before.kv_bytes.max(quotas.kv_bytes_max()) {
+        return Err(Refusal::LimitReached {
+            what: "bytes in the KV of a namespace",
+            limit: quotas.kv_bytes_max(),
+        });
+    }
+    Ok(())
+}
+
+fn uncount(counts: &mut Namespace, key: &str, old: &Value) {
+    let (keys, bytes) = counts.kv_counters(old.is_record);
+    (*keys, *bytes) = (keys.saturating_sub(1), bytes.saturating_sub((key.len() + old.value.len()) as u64));
+}
+
 /// The time to live of a key is over.
 pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), StoreError> {
     let deadline = Key::read(row)?;
@@ -81,9 +98,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     let key = key::kv(namespace, KvKey::stored(&name)?);
     let old: Value = row::get(&tx.rows, &key)?
         .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no record")))?;
-    let counts = tx.namespace(namespace)?;
-    counts.kv_keys = counts.kv_keys.saturating_sub(1);
-    counts.kv_bytes = counts.kv_bytes.saturating_sub((name.len() + old.value.len()) as u64);
+    uncount(tx.namespace(namespace)?, &name, &old);
     tx.rows.remove(&deadline, &[])?;
     tx.rows.delete(&key)?;
     tx.effects.push(changed(namespace, &name));

@@ -71,8 +71,9 @@ fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, quotas: Quotas) -> Resul
 
 fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), Stop> {
     let row = *tx.namespace(id)?;
-    if row.queues > 0 || row.kv_keys > 0 {
-        return Err(Refusal::NamespaceInUse { queues: row.queues, keys: row.kv_keys }.into());
+    let keys = row.kv_keys + row.records;
+    if row.queues > 0 || keys > 0 {
+        return Err(Refusal::NamespaceInUse { queues: row.queues, keys }.into());
     }
     let bindings = key::bindings(id);
     if row.exchanges > 0 || tx.rows.uncounted().first(&bindings, &bindings.end())?.is_some() {
@@ -94,8 +95,9 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
         tx.rows.insert(&key::garbage_namespace(id), Bytes::new())?;
     }
     // Sessions of producers end by themselves, what deleted queues left is swept: then nothing is left of it.
-    let Namespace { producers, consumers, bytes, pinned_bytes, .. } = row;
-    *tx.namespace(id)? = Namespace { producers, consumers, bytes, pinned_bytes, ..Namespace::default() };
+    let Namespace { producers, consumers, bytes, pinned_bytes, inbound, .. } = row;
+    *tx.namespace(id)? =
+        Namespace { producers, consumers, bytes, pinned_bytes, inbound, ..Namespace::default() };
     Ok(())
 }
 

@@ -11,8 +11,9 @@ use crate::names::UserName;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::tables::key;
-use crate::tables::row::{self, Access, Ids};
+use crate::tables::row::{self, Access, Heir, Ids};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 
 pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
     let PutUser { name, revision: given, user } = command;
@@ -58,6 +59,11 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         None => {
             tx.rows.delete(&name_key)?;
             tx.rows.delete(&key::caller(id))?;
+            if tx.version >= OUTBOXES {
+                let grants = before.map(|row| row.user.grants).unwrap_or_default();
+                let user = if tx.caller == id { 0 } else { tx.caller };
+                tx.put_message(&key::heir(id), &Heir { user, grants })?;
+            }
         }
     }
     tx.forget_callers();

@@ -60,7 +60,7 @@ fn drain<S: Store>(
     {
         let (of, mut done): (Unsent, _) = (row::decode(&place, value)?, 0);
         let (is_abandoned, successor) = source(tx, &of)?;
-        while done < of.lengths.len() && goes_on(tx, blocked) {
+        while done < of.count() && goes_on(tx, blocked) {
             tx.steps[step].end += 1;
             match copier.send(tx, &of, done, successor.as_ref(), outbox.blocked())? {
                 Sent::Blocked(why) if !is_abandoned => blocked = why,
@@ -80,6 +80,9 @@ fn drain<S: Store>(
 fn source<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<(bool, Option<Owner>), StoreError> {
     let Some(queue) = tx.find_queue(of.source())? else { return Ok((true, None)) };
     let is_purged = queue.purges != of.purges;
+    if of.staged != 0 {
+        return Ok((is_purged, None));
+    }
     if of.dead_letter.is_some() {
         return Ok((is_purged, options::of(tx, of.source())?.and_then(|row| row.owner)));
     }

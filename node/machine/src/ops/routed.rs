@@ -2,27 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use prost::Message as _;
-
-use super::append::{self, Messages};
+use super::append::Messages;
 use super::bounds::Bounds;
-use crate::command::{Publish, PublishTo, Tolerance, Transact};
+use super::copies::Copies;
+use super::fan_out;
+use crate::command::{PublishTo, Tolerance, Transact};
 use crate::error::Stop;
 use crate::exchanges::options::Adapter;
 use crate::exchanges::walk::{Targets, Walk};
-use crate::limits::LONG_ROW_BYTES;
-use crate::message::{Message, attributes};
+use crate::limits::{FAN_OUT_PENDING_MAX, ROUTED_COPIES_MAX};
 use crate::reply::{Placed, PositionRun, Refusal, Transacted};
 use crate::store::Store;
 use crate::tables::QueueId;
+use crate::tables::row::Target;
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::{outbox, quotas};
 
-struct Batch<'a> {
-    encoded: Messages<'a>,
-    decoded: Vec<Message>,
-    /// Where each message begins, and where the last one ends.
-    offsets: Vec<usize>,
+/// A queue, and the indexes of its messages.
+type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
+
+struct Batch {
+    namespace: u32,
+    copies: Copies,
+    /// Indexes of the messages that some queue has refused. `None`: a refusal ends the transaction.
+    rejected: Option<BTreeSet<u32>>,
 }
 
 pub(super) fn publish<S: Store>(
@@ -32,81 +36,128 @@ pub(super) fn publish<S: Store>(
     bounds: &mut Bounds,
     done: &mut Transacted,
 ) -> Result<(), Stop> {
-    let PublishTo { lengths, messages: bytes, attributes, .. } = &command.publish[nth as usize];
-    let encoded =
-        Messages { lengths, bytes, attributes: *attributes, producer: command.producer, forwarded: false };
-    let mut batch = Batch { encoded, decoded: encoded.each().collect(), offsets: encoded.offsets() };
-    batch.offsets.push(bytes.len());
-    let before: usize = command.publish[..nth as usize].iter().map(|earlier| earlier.lengths.len()).sum();
+    let PublishTo { lengths, messages, attributes, .. } = &command.publish[nth as usize];
+    let copies = Copies::of_batch(namespace, Messages::new(lengths, messages, *attributes, command.producer));
+    let rejected = (command.tolerance() == Tolerance::Rejected).then(BTreeSet::new);
+    let mut batch = Batch { namespace, copies, rejected };
+    let before: u32 =
+        command.publish[..nth as usize].iter().map(|earlier| earlier.lengths.len() as u32).sum();
 
-    let mut walk = Walk::new(tx, namespace);
-    let targets = batch.decoded.iter().map(|message| walk.targets(tx, message, false));
-    let targets: Vec<Targets> = targets.collect::<Result<_, _>>()?;
-    tx.rows.work(targets.iter().map(|queues| queues.len() as u64).sum::<u64>() / 8);
-    bounds.check(tx)?;
-    let mut queues: BTreeMap<&(String, QueueId), Vec<usize>> = BTreeMap::new();
-    for (at, targets) in targets.iter().enumerate() {
-        if targets.is_empty() && command.tolerance() == Tolerance::None {
-            return Err(Refusal::Unroutable(batch.decoded[at].routing_keys()[0].to_string()).into());
-        }
-        done.unroutable.extend(targets.is_empty().then_some((before + at) as u32));
+    let targets = batch.route(tx, bounds, command.tolerance())?;
+    let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
+    for (at, targets) in (0..).zip(&targets) {
+        done.unroutable.extend(targets.is_empty().then_some(before + at));
         targets.iter().for_each(|target| queues.entry(target).or_default().push(at));
     }
-
-    let mut rejected = BTreeSet::new();
-    for ((queue, id), some) in queues {
-        bounds.reach(tx, *id)?;
-        let (adapter, mut positions) = (Adapter::of(tx, *id)?, Vec::new());
-        match batch.append(tx, *id, &adapter, &some) {
-            // The queue may still have room for some of them.
-            Err(Stop::Refused(_)) if command.tolerance() == Tolerance::Rejected => {
-                for at in some {
-                    match batch.append(tx, *id, &adapter, &[at]) {
-                        Err(Stop::Refused(_)) => drop(rejected.insert((before + at) as u32)),
-                        appended => positions.extend(appended?),
-                    }
-                    tx.rows.work(1);
-                    bounds.check(tx)?;
-                }
-            }
-            appended => positions = appended?,
+    let mut later = Vec::new();
+    for (at, (target @ (queue, id), some)) in queues.into_iter().enumerate() {
+        let has_room =
+            |tx: &mut Tx<'_, S>| Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_room(tx, *id)?);
+        if tx.version >= OUTBOXES && !(later.is_empty() && has_room(tx)?) {
+            later.push((target, some));
+            continue;
         }
+        bounds.reach(tx, *id)?;
+        let positions = batch.append(tx, *id, &some, bounds)?;
         bounds.check(tx)?;
         done.published.push(Placed { queue: queue.clone(), positions, nth });
     }
-    done.rejected.extend(rejected);
-    Ok(())
+    if !later.is_empty() {
+        batch.defer(tx, later, bounds)?;
+        done.fan_out = done.fan_out.max(batch.copies.staged);
+    }
+    done.rejected.extend(batch.rejected.into_iter().flatten().map(|at| before + at));
+    Ok(batch.copies.release(tx)?)
 }
 
-impl Batch<'_> {
-    /// Appends the messages with these ascending indexes, all or none.
+impl Batch {
+    /// Finds the queues of each message.
+    fn route<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        bounds: &mut Bounds,
+        tolerance: Tolerance,
+    ) -> Result<Vec<Targets>, Stop> {
+        let (mut walk, mut targets, mut delays) = (Walk::new(tx, self.namespace), Vec::new(), Vec::new());
+        for message in self.copies.messages() {
+            targets.push(walk.targets(tx, message, false)?);
+            delays.push(walk.delay_ms(message));
+        }
+        let count: u64 = targets.iter().map(|queues| queues.len() as u64).sum();
+        if tx.version >= OUTBOXES {
+            bounds.allow_routing();
+            if count > ROUTED_COPIES_MAX {
+                let what = "copies of the messages in one batch (publish fewer at a time)";
+                return Err(Refusal::LimitReached { what, limit: ROUTED_COPIES_MAX }.into());
+            }
+        }
+        tx.rows.work(count / 8);
+        bounds.check(tx)?;
+        let unroutable = self.copies.messages().zip(&targets).find(|(_, queues)| queues.is_empty());
+        if let (Some((message, _)), Tolerance::None) = (unroutable, tolerance) {
+            return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()).into());
+        }
+        if tx.version >= OUTBOXES {
+            for (at, (queues, delay_ms)) in targets.iter().zip(delays).enumerate() {
+                self.copies.prepare(tx, at, queues.len(), delay_ms)?;
+            }
+        }
+        Ok(targets)
+    }
+
     fn append<S: Store>(
-        &self,
+        &mut self,
         tx: &mut Tx<'_, S>,
         id: QueueId,
-        adapter: &Adapter,
-        some: &[usize],
+        some: &[u32],
+        bounds: &Bounds,
     ) -> Result<Vec<PositionRun>, Stop> {
-        let adapted: BTreeMap<usize, Message> =
-            some.iter().filter_map(|at| Some((*at, adapter.adapt(&self.decoded[*at])?))).collect();
-        let slice = |from: usize, to: usize| self.encoded.bytes.slice(self.offsets[from]..self.offsets[to]);
-        let (first, end) = (some[0], some[some.len() - 1] + 1);
-        // A slice of the entry stays in the log, however many queues get it.
-        let (lengths, bytes) = if adapted.is_empty() && end - first == some.len() {
-            (self.encoded.lengths[first..end].to_vec(), slice(first, end))
-        } else {
-            let each = some.iter().map(|at| {
-                adapted.get(at).map_or_else(|| slice(*at, at + 1), |own| own.encode_to_vec().into())
-            });
-            let copied = Publish::pack(&each.collect::<Vec<Bytes>>());
-            tx.rows.work((copied.1.len() / LONG_ROW_BYTES) as u64);
-            copied
+        let (adapter, mut positions) = (Adapter::of(tx, id)?, Vec::new());
+        if self.copies.go_together(some) {
+            match self.copies.append(tx, id, &adapter, some) {
+                // The queue may still have room for some of them.
+                Err(Stop::Refused(_)) if self.rejected.is_some() => {}
+                appended => return appended,
+            }
+        }
+        for at in some {
+            match (self.copies.append(tx, id, &adapter, &[*at]), &mut self.rejected) {
+                (Err(Stop::Refused(_)), Some(rejected)) => drop(rejected.insert(*at)),
+                (appended, _) => positions.extend(appended?),
+            }
+            tx.rows.work(1);
+            bounds.check(tx)?;
+        }
+        Ok(positions)
+    }
+
+    /// Leaves queues to later entries. One that has not accepted earlier copies yet refuses these.
+    fn defer<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        later: Vec<Routed<'_>>,
+        bounds: &mut Bounds,
+    ) -> Result<(), Stop> {
+        let counts = *tx.namespace(self.namespace)?;
+        let for_all = match fan_out::backlog(&tx.rows, self.namespace)? {
+            Some((messages @ FAN_OUT_PENDING_MAX.., _)) => {
+                Err(Refusal::CopiesPending { messages, bytes: counts.pinned_bytes })
+            }
+            _ => quotas::check_bytes(&counts, self.copies.unshared_bytes()),
         };
-        let attributes = some
-            .iter()
-            .fold(0, |all, at| all | attributes(adapted.get(at).unwrap_or_else(|| &self.decoded[*at])));
-        let messages = Messages { lengths: &lengths, bytes: &bytes, attributes, ..self.encoded };
-        messages.check_attributes(tx, id)?;
-        Ok(append::plan(tx, id, messages)?.carry_out(tx)?)
+        let mut targets = Vec::new();
+        for ((queue, id), numbers) in later {
+            let admitted = match counts.inbound > 0 && tx.queue(*id)?.inbound > 0 {
+                true => outbox::check_pressure(tx.queue(*id)?),
+                false => for_all.clone(),
+            };
+            match (admitted, &mut self.rejected) {
+                (Ok(()), _) => targets.push(Target { queue: queue.clone(), numbers }),
+                (Err(_), Some(rejected)) => rejected.extend(numbers),
+                (Err(refusal), None) => return Err(refusal.into()),
+            }
+            bounds.deferred.insert(*id);
+        }
+        Ok(fan_out::defer(tx, &mut self.copies, &fan_out::of_publishes(self.namespace), &targets)?)
     }
 }

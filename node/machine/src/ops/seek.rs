@@ -145,6 +145,7 @@ fn renumber<S: Store>(
     let sub = tx.sub(new)?;
     (sub.next_token, sub.revision, sub.last_served) = (old.next_token, old.revision, old.last_served);
     (sub.passive, sub.exclusive, sub.dead_letters) = (old.passive, old.exclusive, old.dead_letters);
+    (sub.single_active, sub.ranked) = (old.single_active, old.ranked);
     (sub.paused, sub.paused_ms) = (old.paused, old.paused_ms);
     (sub.consumers, sub.left_ms, sub.seat) = (old.consumers, old.left_ms, old.seat);
     if let Some(row) = tx.rows.get(&key::forward(id))? {

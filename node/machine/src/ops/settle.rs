@@ -99,7 +99,7 @@ pub(super) fn carry_out<S: Store>(
                 tx.sub(sub)?.counts.failed += part.count;
                 failures::note(tx, sub, &mut part, reason)?;
                 forward::note(tx, sub, &part, ForwardOn::Parked)?;
-                if forward::dead_letters_parked(tx, sub)? && !planted(Bug::DeadLetterStays) {
+                if forward::parked_leaves(tx, sub, consumer)? && !planted(Bug::DeadLetterStays) {
                     leave_leased(tx, sub, &part, Why::Discarded)?;
                     continue;
                 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use quorate_simpoint::{Bug, planted};
+use quorate_terms::routing::EXCHANGES;
 
 use super::append::{self, Messages};
 use super::bounds::Bounds;
@@ -16,12 +17,13 @@ use super::ranges::Range;
 use super::{put, require, reschedule, settle};
 use crate::command::{PublishTo, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
-use crate::limits::TRANSACTIONS_UNACKED_MAX;
+use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
 use crate::store::{Store, StoreError};
 use crate::subs::park;
 use crate::tables::QueueId;
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 use crate::{lookup, receipts, routes};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
@@ -30,8 +32,14 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     if let Some(receipt) = receipt(tx, command)? {
         return Ok(Reply::Transacted(receipt));
     }
+    let (begun, is_routed) = (tx.rows.touched(), command.publish.iter().any(|one| one.queue == EXCHANGES));
+    // Only the state knows what routing costs, so the leader cannot limit it when it fills the entry.
+    if is_routed && tx.version >= OUTBOXES && tx.routed.get(&namespace).is_some_and(|rows| *rows > ENTRY_ROWS)
+    {
+        return Err(Refusal::Postponed.into());
+    }
     let done = tx.whole(|tx| {
-        let mut bounds = Bounds { begun: tx.rows.touched(), reached: 0 };
+        let mut bounds = Bounds::new(begun);
         for (nth, condition) in (0..).zip(&command.require) {
             require::require(tx, command, nth, condition)?;
         }
@@ -46,7 +54,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         let mut done = Transacted::default();
         for (nth, publish) in (0..).zip(&command.publish) {
-            match publish.queue == quorate_terms::routing::EXCHANGES {
+            match publish.queue == EXCHANGES {
                 true => super::routed::publish(tx, namespace, (command, nth), &mut bounds, &mut done)?,
                 false => publish_to(tx, command, nth, publish, (&mut bounds, &mut done.published))?,
             }
@@ -56,8 +64,11 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             bounds.check(tx)?;
         }
         Ok(done)
-    })?;
-    committed(tx, command, acked_seq, done)
+    });
+    if is_routed {
+        *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
+    }
+    committed(tx, command, acked_seq, done?)
 }
 
 /// Acknowledgements and extensions first, then what goes back or is parked, as [`super::settle()`] does it.
@@ -111,8 +122,7 @@ fn publish_to<S: Store>(
     (bounds, published): (&mut Bounds, &mut Vec<Placed>),
 ) -> Result<(), Stop> {
     let PublishTo { queue, lengths, messages: bytes, attributes } = publish;
-    let messages =
-        Messages { lengths, bytes, attributes: *attributes, producer: command.producer, forwarded: false };
+    let messages = Messages::new(lengths, bytes, *attributes, command.producer);
     if queue.is_empty() {
         return route(tx, command, nth, messages, (bounds, published));
     }

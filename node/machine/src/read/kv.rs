@@ -78,6 +78,6 @@ pub fn kv_keys(
 }
 
 fn entry(key: String, value: Value) -> KvEntry {
-    let Value { version, value, expires_ms } = value;
+    let Value { version, value, expires_ms, .. } = value;
     KvEntry { key, version, value, expires_ms }
 }

@@ -37,7 +37,9 @@ pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queues, subs};
 pub use stat::{Counts, Stat, stat};
 pub use summaries::{QueueSummary, SubSummary, summaries};
-pub use topology::{Bindings, Declared, bindings, declared, exchange, exchanges};
+pub use topology::{
+    Bindings, Declared, bindings, declared, exchange, exchanges, is_fanning_out, stopped_bindings,
+};
 pub use trace::{Trace, TraceEvent, trace};
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};

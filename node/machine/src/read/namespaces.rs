@@ -31,6 +31,10 @@ pub struct NamespaceInfo {
     pub producers: u64,
     /// Keys in its KV.
     pub keys: u64,
+    /// Size of those keys and their values.
+    pub kv_bytes: u64,
+    /// Idempotency keys that it remembers.
+    pub idempotency_keys: u64,
     /// What is stored: messages, pending copies, exchanges, bindings, and keys and values of the KV. Messages
     /// of deleted queues count until they are swept.
     pub bytes: u64,
@@ -91,6 +95,8 @@ fn info(name: &str, row: Namespace) -> NamespaceInfo {
         consumers: row.consumers,
         producers: row.producers,
         keys: row.kv_keys,
-        bytes: row.bytes + row.kv_bytes + row.pinned_bytes + row.topology_bytes,
+        kv_bytes: row.kv_bytes,
+        idempotency_keys: row.records,
+        bytes: row.stored_bytes(),
     }
 }

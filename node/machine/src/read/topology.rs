@@ -6,11 +6,12 @@ use super::{QueueInfo, ReadError, rows};
 use crate::command::{Binding, Exchange, QueueOptions};
 use crate::exchanges::{BUILT_IN, get, rows_between};
 use crate::limits::{BINDINGS_MAX, KEY_BYTES_MAX, PAGE_MAX, QUEUE_NAME_BYTES_MAX};
-use crate::lookup;
+use crate::owner::Owners;
 use crate::reply::Refusal;
-use crate::store::Read;
+use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Options, OwnedBinding, OwnedExchange};
 use crate::tables::{Key, key};
+use crate::{lookup, ops, versions};
 
 /// A queue with its options.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,7 +61,9 @@ pub fn exchanges(
     for (name, _) in BUILT_IN.into_iter().filter(|(name, _)| *name > after) {
         found.insert(name.to_owned(), get(store, id, name)?.exchange);
     }
-    for (key, value) in rows_between(store, rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?, &all.end())? {
+    for (key, value) in
+        rows_between(store, rows::behind(&all, after, QUEUE_NAME_BYTES_MAX)?, &all.end(), BINDINGS_MAX)?
+    {
         let OwnedExchange { exchange, .. } = row::decode(&key, value)?;
         found.insert(String::from_utf8_lossy(&key[all.len()..]).into(), exchange);
     }
@@ -75,6 +78,35 @@ pub fn bindings(
     which: Bindings<'_>,
     cursor: &[u8],
 ) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
+    page(store, namespace, which, cursor, |_| Ok(true))
+}
+
+/// The same, of the bindings that route nothing because no owner has the permissions for them. A page may be
+/// empty.
+pub fn stopped_bindings(
+    store: &impl Read,
+    namespace: &str,
+    which: Bindings<'_>,
+    cursor: &[u8],
+) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
+    let mut owners = Owners::of_topology(versions::active(store)?);
+    page(store, namespace, which, cursor, |row| Ok(!owners.may_bind(store, row)?))
+}
+
+/// Whether a queue still lacks its copies of a publish, by [`Transacted::fan_out`](crate::reply::Transacted).
+/// Copies that wait for space in their queue do not count.
+pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Result<bool, ReadError> {
+    let backlog = ops::backlog(store, lookup::namespace(store, namespace)?)?;
+    Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))
+}
+
+fn page(
+    store: &impl Read,
+    namespace: &str,
+    which: Bindings<'_>,
+    cursor: &[u8],
+    mut is_wanted: impl FnMut(&OwnedBinding) -> Result<bool, StoreError>,
+) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let all = match which {
         Bindings::From(name) => get(store, id, name).map(|_| key::bindings_from(id, name))?,
@@ -83,7 +115,7 @@ pub fn bindings(
         }
     };
     Refusal::unless_at_most("cursor", cursor.len(), KEY_BYTES_MAX / 2, "bytes")?;
-    let page = rows_between(store, Key::read(&[&all, cursor].concat())?.next(), &all.end())?;
+    let page = rows_between(store, Key::read(&[&all, cursor].concat())?.next(), &all.end(), BINDINGS_MAX)?;
     let next =
         page.get(BINDINGS_MAX as usize - 1).map_or_else(Vec::new, |(key, _)| key[all.len()..].to_vec());
     let mut found = Vec::new();
@@ -92,7 +124,11 @@ pub fn bindings(
             Bindings::From(_) => Some(row::decode(&key, value)?),
             Bindings::ToQueue(_) => row::get(store, &Key::read(&value)?)?,
         };
-        found.extend(row.map(|row| row.binding));
+        if let Some(row) = row
+            && is_wanted(&row)?
+        {
+            found.push(row.binding);
+        }
     }
     Ok((found, next))
 }

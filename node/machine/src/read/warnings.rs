@@ -1,16 +1,17 @@
-//! Finds a queue's forward rules and routes that do not work as they are set, and its blocked copies.
+//! Finds a queue's forward rules, routes and topology that do not work as they are set, and its blocked copies.
 
 use std::collections::BTreeSet;
 
+use super::Bindings;
 use super::error::ReadError;
-use crate::command::{Permission, Subject};
+use crate::command::{DeadLetter, Permission, Subject};
 use crate::limits::PEEK_ROWS_MAX;
 use crate::names::Name;
 use crate::owner::Owners;
 use crate::store::{Read, StoreError};
-use crate::tables::row::{self, Forwarding, Outbox};
+use crate::tables::row::{self, Forwarding, Options, Outbox};
 use crate::tables::{Blocked, Key, QueueId, Table, key};
-use crate::{lookup, routes};
+use crate::{lookup, routes, versions};
 
 /// Outboxes that the warnings of one queue cover.
 const OUTBOXES_MAX: usize = 100;
@@ -26,6 +27,10 @@ pub enum Warning {
     Cycle(String, String),
     /// The route's owner was deleted, or may not consume all its subjects.
     RouteStopped(String),
+    /// No owner of a binding from this exchange to the queue has the permissions for it.
+    BindingStopped(String),
+    /// No owner of this dead-letter exchange has the permissions for it.
+    DeadLetterStopped(String),
     /// This many copies wait for a target.
     CopiesBlocked(String, u64, Blocked),
     /// A queue with a dead-letter exchange has dropped this many copies.
@@ -54,6 +59,7 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
             found.insert(Warning::RouteStopped(route));
         }
     }
+    found.extend(of_topology(store, (namespace, queue), id)?);
     let (all, mut from) = (key::of_queue(Table::Outbox, id), key::of_queue(Table::Outbox, id));
     for _ in 0..OUTBOXES_MAX {
         let Some((key, value)) = store.first(&from, &all.end())? else { break };
@@ -69,6 +75,31 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
         found.insert(Warning::CopiesDropped(sub.counts.not_forwarded));
     }
     Ok(found.into_iter().collect())
+}
+
+fn of_topology(
+    store: &impl Read,
+    (namespace, queue): (&str, &str),
+    id: QueueId,
+) -> Result<Vec<Warning>, ReadError> {
+    let (mut found, mut cursor) = (Vec::new(), Vec::new());
+    loop {
+        let (page, next) = super::stopped_bindings(store, namespace, Bindings::ToQueue(queue), &cursor)?;
+        found.extend(page.into_iter().map(|binding| Warning::BindingStopped(binding.source)));
+        cursor = next;
+        if cursor.is_empty() {
+            break;
+        }
+    }
+    let Options { options, owner, .. } = row::get(store, &key::options(id))?.unwrap_or_default();
+    if let Some(DeadLetter { exchange, routing_key }) = options.dead_letter
+        // Without both, each message names its own queue.
+        && let Some(to) = Some(exchange.clone()).filter(|name| !name.is_empty()).or(routing_key)
+        && !Owners::of_topology(versions::active(store)?).may_forward(store, owner.as_ref(), (queue, &to))?
+    {
+        found.push(Warning::DeadLetterStopped(exchange));
+    }
+    Ok(found)
 }
 
 /// The queues that forward to this one, among the first [`PEEK_ROWS_MAX`] rules of its namespace.

@@ -3,7 +3,8 @@
 //! Order `none`: requeued messages go first, by position, then the tail. Consumers with credit left are
 //! served round-robin by id. Each gets at most its share of the available messages, rounded up, so that a
 //! consumer with a large credit cannot take all of a small backlog. Messages left over because some consumers
-//! had less credit than their share are distributed again in the same way.
+//! had less credit than their share are distributed again in the same way. Only those of the highest
+//! priority among them take part in a round.
 //!
 //! Order `key`: the same, using each key's next deliverable message. Before each round, a consumer that holds
 //! messages of a key gets more of that key.
@@ -154,11 +155,15 @@ fn deal<S: Store>(
         if !room.is_left(tx) {
             return Ok(true);
         }
-        let share = left.div_ceil(u64::from(waiting));
+        let turn = (sub.last_served, set_aside);
+        let preferred = if sub.ranked { Some(of_highest_priority(tx, id, turn)?) } else { None };
+        let waiting = preferred.as_ref().map_or_else(|| waiting.into(), |all| all.len() as u64);
+        let share = left.div_ceil(waiting);
         // Everyone who waits now is served at most once in a round, or as many as there is room for.
-        let wanted = left.min(waiting.into());
+        let wanted = left.min(waiting);
         let some = room.count(tx, ROWS_PER_LEASE).min(wanted);
-        for consumer in next_waiting(&tx.rows, id, (sub.last_served, set_aside), some)? {
+        let served = preferred.map_or_else(|| next_waiting(&tx.rows, id, turn, some), Ok)?;
+        for consumer in served.into_iter().take(some as usize) {
             let take = tx.consumer(consumer)?.free().min(share).min(left);
             let given = hand_out(tx, id, consumer, take, (tail, &mut *room))?;
             if given > 0 {
@@ -176,6 +181,20 @@ fn deal<S: Store>(
             return Ok(true);
         }
     }
+}
+
+/// The waiting consumers that have the highest priority among them, in the order of [`next_waiting`].
+fn of_highest_priority<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    turn: (u64, Option<u64>),
+) -> Result<Vec<u64>, StoreError> {
+    let mut all = Vec::new();
+    for consumer in next_waiting(&tx.rows, id, turn, u64::MAX)? {
+        all.push((tx.consumer(consumer)?.priority, consumer));
+    }
+    let highest = all.iter().map(|(priority, _)| *priority).max();
+    Ok(all.into_iter().filter(|(priority, _)| Some(*priority) == highest).map(|(_, one)| one).collect())
 }
 
 /// Messages that go out alone, one to each consumer that holds nothing. Returns whether it stopped because
@@ -216,7 +235,7 @@ fn set_aside<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<u64>, Sto
         let Some((row, _)) = tx.rows.first(&from, &attached.end())? else { break };
         let consumer = key::last_u64(&row)?;
         let its = tx.consumer(consumer)?;
-        if its.sub_id() == id && its.credit > 0 {
+        if its.sub_id() == id && its.credit > 0 && !its.standby {
             return Ok((its.free() > 0).then_some(consumer));
         }
         from = Key::read(&row)?.next();

@@ -15,14 +15,14 @@ use crate::work::Kind;
 use crate::{lookup, outbox, quotas};
 
 /// Refuses messages of these lengths that do not fit into a namespace, a queue or a subscription, or could
-/// not stay whatever is dropped for them.
+/// not stay whatever is dropped for them. `shared`: how many of their bytes are stored already.
 pub(crate) fn check_room<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
-    lengths: &[u32],
+    (lengths, shared): (&[u32], u32),
     is_copy: bool,
 ) -> Result<(), Stop> {
-    let more = lengths.iter().copied().map(u64::from).sum();
+    let more = lengths.iter().copied().map(u64::from).sum::<u64>().saturating_sub(shared.into());
     // Pending copies never keep a copy out: they could block each other forever.
     if !is_copy && !lengths.is_empty() {
         outbox::check_pressure(tx.queue(queue)?)?;
@@ -33,7 +33,7 @@ pub(crate) fn check_room<S: Store>(
         return Ok(());
     }
     let sizes = sizes(tx, queue)?;
-    let settings = tx.queue(queue)?.settings;
+    let settings = own_limits(tx.queue(queue)?);
     match judge(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),
@@ -50,7 +50,15 @@ pub(crate) fn refusal_of(
 ) -> Result<Option<Refusal>, StoreError> {
     let size = |(id, sub): &(SubId, Sub)| Size::of(*id, sub, queue);
     let sizes: Vec<Size> = subs.iter().map(size).collect();
-    judge(&queue.settings, &sizes, lengths, names)
+    judge(&own_limits(queue), &sizes, lengths, names)
+}
+
+/// A queue's settings without the limits that [`super::ready_limit`] enforces.
+fn own_limits(queue: &Queue) -> QueueSettings {
+    match queue.ready_limit {
+        Some(_) => QueueSettings { max_length: 0, max_bytes: 0, ..queue.settings },
+        None => queue.settings,
+    }
 }
 
 fn judge(
@@ -97,7 +105,7 @@ pub(crate) fn make_room<S: Store>(
     if !is_limited(tx, queue)? {
         return Ok(());
     }
-    let settings = tx.queue(queue)?.settings;
+    let settings = own_limits(tx.queue(queue)?);
     let (max_length, max_bytes) = match settings.on_full() {
         OnFull::DropOldest => (settings.max_length, settings.max_bytes),
         OnFull::Reject | OnFull::Unspecified => (0, 0),

@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 
-use super::{forward, retain, runs};
-use crate::ids;
+use super::{forward, ready_limit, retain, runs};
 use crate::message::EXPIRES;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
+use crate::{ids, shared};
 
 /// Deletes those of the chunks of `from..to` that nobody needs any more; what the entry has no room to look
 /// at is left to ticks.
@@ -90,8 +90,10 @@ pub(crate) fn forget_with<S: Store>(
         // Those that have fallen due are gone already.
         tx.rows.delete(&key::deadline_expiry(time_ms, queue, first))?;
     }
+    let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
     let counts = tx.namespace(queue.namespace)?;
-    counts.bytes = counts.bytes.saturating_sub(chunk.bytes(chunk.first, chunk.end()));
+    counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
+    ready_limit::forget_sizes(tx, queue, chunk.first)?;
     ids::forget(tx, queue, chunk)?;
     forward::forget_body(tx, queue, chunk.first)
 }

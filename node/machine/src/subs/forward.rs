@@ -95,9 +95,15 @@ pub(crate) fn note<S: Store>(
     Ok(())
 }
 
-/// Whether a message that a consumer parks goes to a dead-letter exchange instead.
-pub(crate) fn dead_letters_parked<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Result<bool, StoreError> {
-    Ok(tx.sub(sub)?.dead_letters && of(&tx.rows, sub)?.parked.is_empty())
+/// Whether a message that a consumer parks leaves instead: for a dead-letter exchange, or because the
+/// consumer discards such messages.
+pub(crate) fn parked_leaves<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    consumer: u64,
+) -> Result<bool, StoreError> {
+    let discards = tx.find_consumer(consumer)?.is_some_and(|row| row.discards);
+    Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
 }
 
 /// Where copies go on an event: by the forward rule, or else to the dead-letter exchange.
@@ -142,7 +148,7 @@ pub(crate) fn forget_body<S: Store>(
     first_position: u64,
 ) -> Result<(), StoreError> {
     if tx.unsent.is_empty() && !tx.has_unsent()? {
-        return crate::outbox::release_body(tx, queue, first_position);
+        return crate::shared::release_body(tx, queue, first_position);
     }
     tx.rows.insert(&key::garbage_body(queue, first_position), bytes::Bytes::new())
 }

@@ -321,7 +321,12 @@ fn shift<S: Store>(
     run: &Run,
     by: fn(u64, u64) -> u64,
 ) -> Result<(), StoreError> {
+    let body_bytes = match run.state {
+        State::Ready | State::Waiting => super::ready_limit::body_bytes(tx, sub.queue, run.first, run.end())?,
+        _ => 0,
+    };
     let row = tx.sub(sub)?;
+    row.ready_body_bytes = by(row.ready_body_bytes, body_bytes);
     if run.state == State::Ready && run.goes_alone() && !row.is_total() {
         row.suspects = by(row.suspects, run.count);
     }

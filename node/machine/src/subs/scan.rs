@@ -109,7 +109,9 @@ fn look<S: Store>(
     }
     let fate = |position| -> Result<Fate, StoreError> {
         if let Some(filter) = &filter {
-            let message = Message::decode(chunk.message(body, position)?);
+            // Filters do not look at a message's body, so a shared one is not read.
+            let encoded = if chunk.is_linked(body) { body.clone() } else { chunk.message(body, position)? };
+            let message = Message::decode(encoded);
             // What cannot be read was not admitted; it is nobody's to filter.
             if message.is_ok_and(|message| !takes(filter, &message)) {
                 return Ok(Fate::NotTaken);

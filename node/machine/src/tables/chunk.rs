@@ -131,6 +131,11 @@ impl Chunk {
         (u32::from(self.row[0]) | same) & attributes != 0
     }
 
+    /// Whether its body row lacks the shared body of its one message.
+    pub(crate) fn is_linked(&self, body: &[u8]) -> bool {
+        self.count == 1 && body.len() < self.offset(self.end())
+    }
+
     pub(crate) fn was_forwarded(&self) -> bool {
         self.row[0] & FORWARDED != 0
     }
@@ -388,10 +393,11 @@ pub(crate) fn at_time(
     })
 }
 
-/// The body row of a chunk.
+/// The encoded messages of a chunk.
 pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Bytes, StoreError> {
     let row = rows.get(&key::body(id, chunk.first))?;
-    row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))
+    let row = row.ok_or_else(|| StoreError(format!("the message block at {} has no body", chunk.first)))?;
+    if chunk.is_linked(&row) { crate::shared::join(rows, id, chunk.first, row) } else { Ok(row) }
 }
 
 #[cfg(test)]

@@ -50,6 +50,13 @@ pub(crate) struct Consumer {
     /// Since version 5.
     #[prost(enumeration = "crate::command::Role", tag = "15")]
     pub role: i32,
+    #[prost(sint32, tag = "16")]
+    pub priority: i32,
+    #[prost(bool, tag = "17")]
+    pub discards: bool,
+    /// Another consumer is the single active one.
+    #[prost(bool, tag = "18")]
+    pub standby: bool,
 }
 
 impl Consumer {
@@ -67,7 +74,7 @@ impl Consumer {
         let credit = u64::from(self.credit);
         match planted(Bug::CreditIgnored) {
             true => credit,
-            false if self.alone || self.free_bytes() == 0 => 0,
+            false if self.alone || self.standby || self.free_bytes() == 0 => 0,
             false => credit.saturating_sub(self.outstanding),
         }
     }

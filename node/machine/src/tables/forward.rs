@@ -18,8 +18,8 @@ pub(crate) struct Forwarding {
     pub owner: Option<Owner>,
 }
 
-/// Messages at consecutive positions of one chunk, of which copies are to be published. See
-/// [`super::Table::Garbage`] and [`super::Table::Pending`].
+/// Copies that are to be published: of messages at consecutive positions of one chunk, or of staged messages.
+/// See [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -64,12 +64,29 @@ pub(crate) struct Unsent {
     /// They go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
-    /// The exchange has routed them already, and only this queue lacks its copies.
+    /// The queue that could not accept these staged messages at the first attempt.
     #[prost(string, tag = "18")]
     pub only: String,
     /// The source's number of purges when they entered their outbox.
     #[prost(uint64, tag = "19")]
     pub purges: u64,
+    /// Unless 0, an exchange has routed the messages already, and this shared body holds them.
+    #[prost(uint64, tag = "20")]
+    pub staged: u64,
+    /// Who lacks which staged messages. Each counts as one copy.
+    #[prost(message, repeated, tag = "21")]
+    pub targets: Vec<Target>,
+}
+
+/// Staged messages for one queue.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Target {
+    /// Empty in a row that has [`Unsent::only`].
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// Indexes of the messages, ascending.
+    #[prost(uint32, repeated, tag = "2")]
+    pub numbers: Vec<u32>,
 }
 
 impl Unsent {
@@ -77,32 +94,53 @@ impl Unsent {
         QueueId { namespace: self.namespace, queue: self.queue }
     }
 
+    /// The key of the body row that the messages are in.
+    pub(crate) fn body(&self) -> (QueueId, u64) {
+        match self.staged {
+            0 => (self.source(), self.chunk),
+            staged => (QueueId::shared(self.namespace), staged),
+        }
+    }
+
+    /// Whether a client published them, so that they have no source queue.
+    pub(crate) fn is_published(&self) -> bool {
+        self.staged != 0 && self.dead_letter.is_none()
+    }
+
+    /// Whether they wait at the queue that they were published to.
+    pub(crate) fn is_inbound(&self) -> bool {
+        self.is_published() && !self.only.is_empty()
+    }
+
     /// The target as people read it.
     pub(crate) fn target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
             (Some(_), "") => self.to.clone(),
-            (Some(_), queue) => format!("queue {queue}"),
-            (None, _) => format!("queue {}", self.to),
+            (None, "") => format!("queue {}", self.to),
+            (_, queue) => format!("queue {queue}"),
         }
     }
 
-    /// Size of the first `count`.
+    pub(crate) fn count(&self) -> usize {
+        if self.staged == 0 { self.lengths.len() } else { self.targets.len() }
+    }
+
+    /// Size of the originals of the first `count`. A fan-out has none: it stores its messages once.
     pub(crate) fn bytes(&self, count: usize) -> u64 {
         self.lengths.iter().take(count).copied().map(u64::from).sum()
     }
 
-    /// One of them, for one of the queues that the exchange routes it to.
-    pub(crate) fn only_for(&self, number: usize, queue: &str) -> Self {
-        let mut one = Self { only: queue.into(), ..self.clone() }.behind(number);
-        one.lengths = one.lengths[..1].to_vec();
-        one
-    }
-
     /// Those behind the first `sent`.
     pub(crate) fn behind(mut self, sent: usize) -> Self {
+        self.targets.drain(..sent.min(self.targets.len()));
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));
         self.first_position += self.lengths.len() as u64;
         self.offset += self.lengths.iter().sum::<u32>();
         Self { lengths: rest, ..self }
+    }
+
+    /// The position of the original of one of them.
+    pub(crate) fn position(&self, number: usize) -> u64 {
+        self.first_position + if self.staged == 0 { number as u64 } else { 0 }
     }
 }

@@ -5,6 +5,7 @@
 //! therefore sort by their fields, and one queue's rows in a table form a single range. Table bytes and value
 //! tags are frozen, because they are stored on disk and in snapshots.
 
+pub(crate) mod body_sizes;
 pub(crate) mod chunk;
 mod consumer;
 mod failures;
@@ -52,6 +53,7 @@ pub enum Table {
     /// their bytes.
     Chunk = 7,
     /// Key: as in [`Table::Chunk`]. Value: the encoded messages, back to back, as they stood in the entry.
+    /// Under the queue 0 and a number instead: what several queues share, as `shared.rs` describes.
     Body = 8,
     /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a subscription are
     /// disjoint and cover exactly the positions below its cursor that are not done.
@@ -98,7 +100,8 @@ pub enum Table {
     /// deleted namespace (11) the namespace; for a trace that may have less from now on (12) namespace and
     /// queue; for the ids of a deleted chunk (13) namespace, queue and first position; for messages of which
     /// copies are to be forwarded (14) a number (u64) that grows by one with each of them; for the body of a
-    /// deleted chunk that such messages may lie in (15) namespace, queue and first position. Value: the key
+    /// deleted chunk that such messages may lie in (15) namespace, queue and first position; for a
+    /// subscription with more ready messages than its limit (16) namespace, queue and number. Value: the key
     /// from which the sweep goes on, empty before it has begun; of (7) 1 if the consumer died; of (9) the
     /// consumer (u64); of (13) each position (u64) with its id's hash (u128); of (14) `row::Unsent`.
     Garbage = 20,
@@ -180,6 +183,17 @@ pub enum Table {
     Outbox = 49,
     /// The copies in an outbox, in order. Key: outbox (u64), number (u64). Value: `row::Unsent`.
     Pending = 50,
-    /// The bodies that pending copies refer to. Key: as in [`Table::Body`]. Value: `row::Pin`.
+    /// The bodies that pending copies or links refer to. Key: as in [`Table::Body`]. Value: `row::Pin`.
     Pin = 51,
+    /// The chunks whose one message has a shared body. Key: as in [`Table::Body`]. Value: `row::Link`.
+    Link = 52,
+    /// Sizes of message bodies, in queues that limit those of their ready messages. Key: as in
+    /// [`Table::Chunk`]. Value: the total of the queue's earlier rows (u64), then for each message the total
+    /// up to its end in this row (u32).
+    BodySizes = 53,
+    /// How many rows of [`Table::Binding`] or [`Table::Bound`] have a prefix, if they are many. Key: the
+    /// prefix. Value: their number (u64).
+    BindingCount = 54,
+    /// Who took over the topology of a deleted user. Key: id of that user. Value: `row::Heir`.
+    Heir = 55,
 }

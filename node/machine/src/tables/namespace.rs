@@ -58,17 +58,41 @@ pub(crate) struct Namespace {
     /// Bindings to auto-delete exchanges. Their limit bounds the work of a chain of deletions.
     #[prost(uint64, tag = "18")]
     pub cascading: u64,
-    /// Size of the bodies that are stored only for pending copies.
+    /// Size of the bodies that are shared, or stored only for pending copies.
     #[prost(uint64, tag = "19")]
     pub pinned_bytes: u64,
     /// Size of its exchanges and bindings.
     #[prost(uint64, tag = "20")]
     pub topology_bytes: u64,
+    /// The sum of `inbound` over its queues, deleted ones included.
+    #[prost(uint64, tag = "21")]
+    pub inbound: u64,
+    /// Records of idempotency keys. They are in the KV, but not among `kv_keys`.
+    #[prost(uint64, tag = "22")]
+    pub records: u64,
+    /// Their size.
+    #[prost(uint64, tag = "23")]
+    pub record_bytes: u64,
 }
 
 impl Namespace {
     pub(crate) fn quotas(&self) -> Quotas {
         self.quotas.unwrap_or_default()
+    }
+
+    /// What counts against its byte quota.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        [self.kv_bytes, self.record_bytes, self.pinned_bytes, self.topology_bytes]
+            .into_iter()
+            .fold(self.bytes, u64::saturating_add)
+    }
+
+    /// The counters of keys and bytes, for records of idempotency keys or for the rest of the KV.
+    pub(crate) fn kv_counters(&mut self, of_records: bool) -> (&mut u64, &mut u64) {
+        match of_records {
+            true => (&mut self.records, &mut self.record_bytes),
+            false => (&mut self.kv_keys, &mut self.kv_bytes),
+        }
     }
 
     /// Where every name in it has ended by now.

@@ -1,5 +1,7 @@
 //! Row types for copies that wait at their source queue until their target accepts them.
 
+use bytes::Bytes;
+
 /// The pending copies from one queue to one target. See [`super::Table::Outbox`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Outbox {
@@ -24,15 +26,54 @@ pub(crate) struct Outbox {
     pub due_ms: u64,
 }
 
-/// Keeps the body of a chunk for pending copies. See [`super::Table::Pin`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+/// Keeps a body for those who refer to it. See [`super::Table::Pin`].
+#[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Pin {
-    /// Rows of [`super::Table::Pending`] that refer to the body.
+    /// Rows of pending copies, links and other pins that refer to the body.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
-    /// The body's length once its chunk is deleted. The last pending copy then deletes the body.
+    /// The body's length, if it has no chunk. The last reference then deletes the body.
     #[prost(uint64, optional, tag = "2")]
     pub orphan_bytes: Option<u64>,
+    /// Of a shared body: its xxh3-64, through which the state's digest covers it.
+    #[prost(fixed64, tag = "3")]
+    pub hash: u64,
+    /// Of staged messages: the shared bodies that they refer to.
+    #[prost(uint64, repeated, tag = "4")]
+    pub holds: Vec<u64>,
+}
+
+/// Refers to the shared body of a message. See [`super::Table::Link`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Link {
+    #[prost(uint64, tag = "1")]
+    pub shared: u64,
+    /// Length of the body.
+    #[prost(uint32, tag = "2")]
+    pub bytes: u32,
+}
+
+impl Link {
+    /// How much shorter the encoded message is without its body.
+    pub(crate) fn omitted(self) -> u32 {
+        1 + prost::length_delimiter_len(self.bytes as usize) as u32 + self.bytes
+    }
+}
+
+/// The messages of a fan-out that not every queue has got yet.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Staged {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: Vec<StagedMessage>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct StagedMessage {
+    /// Without its body, if that is shared.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub encoded: Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub link: Option<Link>,
 }
 
 /// Why a copy cannot be stored now.

@@ -4,20 +4,20 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::command::{QueueSettings, Selector};
+use crate::command::{QueueSettings, ReadyLimit, Selector};
 use crate::store::{Read, StoreError};
 use crate::tables::Key;
 
 pub(crate) use super::consumer::Consumer;
-pub(crate) use super::forward::{Forwarding, Unsent};
+pub(crate) use super::forward::{Forwarding, Target, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
-pub(crate) use super::outbox::{Outbox, Pin};
+pub(crate) use super::outbox::{Link, Outbox, Pin, Staged, StagedMessage};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
 pub use super::sub::Counts;
 pub(crate) use super::sub::Sub;
 pub(crate) use super::topology::{Options, OwnedBinding, OwnedExchange};
 pub(crate) use super::trace::{Event, Traced};
-pub(crate) use super::user::{Access, Caller, Owner, User};
+pub(crate) use super::user::{Access, Caller, Heir, Owner, User};
 
 /// See [`super::Table::Meta`]: the next id of each kind. Zero means that none was given out yet.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -46,6 +46,8 @@ pub(crate) struct Ids {
     pub numbers_from: u64,
     #[prost(uint64, tag = "11")]
     pub last_outbox: u64,
+    #[prost(uint64, tag = "12")]
+    pub last_shared: u64,
 }
 
 /// See [`super::Table::Tombstone`].
@@ -72,6 +74,9 @@ pub(crate) struct Value {
     /// 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
+    /// It records an idempotency key, and counts against their quota instead of that of the KV.
+    #[prost(bool, tag = "4")]
+    pub is_record: bool,
 }
 
 /// See [`super::Table::Queue`].
@@ -138,6 +143,15 @@ pub(crate) struct Queue {
     /// How often it was purged while copies were pending.
     #[prost(uint64, tag = "20")]
     pub purges: u64,
+    /// Those of its pending copies that were published to it, and wait for space in it.
+    #[prost(uint64, tag = "21")]
+    pub inbound: u64,
+    /// From its options.
+    #[prost(message, optional, tag = "22")]
+    pub ready_limit: Option<ReadyLimit>,
+    /// The total of all rows that it ever had in [`super::Table::BodySizes`].
+    #[prost(uint64, tag = "23")]
+    pub body_bytes: u64,
 }
 
 /// Positions that were left out.

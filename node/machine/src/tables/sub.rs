@@ -88,6 +88,15 @@ pub(crate) struct Sub {
     /// One of its consumers is exclusive.
     #[prost(bool, tag = "27")]
     pub exclusive: bool,
+    /// Of its consumers that are not passive, all but the oldest are on standby.
+    #[prost(bool, tag = "28")]
+    pub single_active: bool,
+    /// Some of its consumers may have a priority.
+    #[prost(bool, tag = "29")]
+    pub ranked: bool,
+    /// What [`super::Table::BodySizes`] has for its ready and waiting runs.
+    #[prost(uint64, tag = "30")]
+    pub ready_body_bytes: u64,
 }
 
 /// What became of a subscription's messages since it began or was moved last.

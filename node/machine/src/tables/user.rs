@@ -49,3 +49,14 @@ pub(crate) struct Owner {
     #[prost(uint64, repeated, tag = "3")]
     pub others: Vec<u64>,
 }
+
+/// See [`super::Table::Heir`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Heir {
+    /// The user who deleted it; 0: it deleted itself.
+    #[prost(uint64, tag = "1")]
+    pub user: u64,
+    /// The deleted user's last grants, so that its deletion does not revive what a revocation had stopped.
+    #[prost(message, repeated, tag = "2")]
+    pub grants: Vec<command::Grant>,
+}

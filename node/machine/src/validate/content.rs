@@ -4,11 +4,12 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use quorate_terms::pattern;
+use quorate_terms::routing::{PACKED_HEADERS, ROUTING_KEY_HEADER};
 
 use crate::limits::{
     BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX, HEADERS_MAX,
-    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, OWN_HEADER_BYTES_MAX, PRIORITY_MAX, SCHEDULE_HEADERS,
-    SUBJECT_BYTES_MAX, TTL_MS_MAX,
+    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, OWN_HEADER_BYTES_MAX, PACKED_HEADER_BYTES_MAX, PRIORITY_MAX,
+    ROUTING_KEYS_MAX, SCHEDULE_HEADERS, SUBJECT_BYTES_MAX, TTL_MS_MAX,
 };
 use crate::message::{Header, Message, attributes};
 use crate::reply::Refusal;
@@ -16,7 +17,8 @@ use crate::reply::Refusal;
 /// A message that is not longer has so few fields that taking it apart costs little, whatever they are.
 const UNCOUNTED_BYTES_MAX: usize = 4096;
 /// Fields of a message besides the headers that count.
-const FIELDS_MAX: usize = 16 + FORWARD_HEADERS.len() + SCHEDULE_HEADERS.len();
+const FIELDS_MAX: usize =
+    16 + FORWARD_HEADERS.len() + SCHEDULE_HEADERS.len() + PACKED_HEADERS.len() + ROUTING_KEYS_MAX;
 
 /// Takes in a message as it was encoded by its producer: whether it can be read, and keeps to the limits.
 /// Returns its attributes. Asked once, when a publish is admitted: the machine takes encoded messages as they
@@ -87,10 +89,12 @@ fn check_headers(headers: &[Header]) -> Result<(), Refusal> {
     let size = |header: &Header| header.name.len() + header.value.len();
     let (mut count, mut bytes) = (headers.len(), headers.iter().map(size).sum::<usize>());
     if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
-        for name in FORWARD_HEADERS.iter().chain(&SCHEDULE_HEADERS) {
-            let own = headers.iter().find(|one| one.name == *name && one.value.len() <= OWN_HEADER_BYTES_MAX);
+        let own = FORWARD_HEADERS.iter().chain(&SCHEDULE_HEADERS).map(|name| (name, OWN_HEADER_BYTES_MAX));
+        for (name, longest) in own.chain(PACKED_HEADERS.iter().map(|name| (name, PACKED_HEADER_BYTES_MAX))) {
+            let own = headers.iter().find(|one| one.name == *name && one.value.len() <= longest);
             (count, bytes) = own.map_or((count, bytes), |own| (count - 1, bytes - size(own)));
         }
+        count -= headers.iter().filter(|one| one.name == ROUTING_KEY_HEADER).take(ROUTING_KEYS_MAX).count();
     }
     Refusal::unless_at_most("headers", count, HEADERS_MAX, "headers")?;
     Refusal::unless_at_most("headers", bytes, HEADER_BYTES_MAX, "bytes including names")

@@ -6,7 +6,7 @@ use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, PRIORITY_MAX, ROUTING_KEY_BYTES
 use crate::names::check_queue_name;
 use crate::reply::Refusal;
 
-pub(crate) fn declare_queue(DeclareQueue { create, options }: &DeclareQueue) -> Result<(), Refusal> {
+pub(crate) fn declare_queue(DeclareQueue { create, options, .. }: &DeclareQueue) -> Result<(), Refusal> {
     super::create_queue(create)?;
     labels(&options.labels)?;
     at_most("expires_ms", options.expires_ms, TTL_MS_MAX, "ms")?;
@@ -29,6 +29,7 @@ pub(crate) fn bind(Bind { namespace, binding, .. }: &Bind) -> Result<(), Refusal
     queue(namespace, "source", &binding.source)?;
     check_queue_name("target", &binding.target)?;
     key("key", &binding.key)?;
+    labels(&binding.labels)?;
     pairs("headers", binding.headers.iter().map(|rule| rule.name.len() + rule.value().len()))
 }
 

@@ -29,9 +29,9 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};
 use quorate_machine::command::{Batch, Measured, Op, Tick};
-use quorate_machine::limits::ENTRY_ROWS;
+use quorate_machine::limits::{ENTRY_ROWS, ROWS_PER_COPY};
 use quorate_machine::reply::Outcome;
-use quorate_machine::versions::EXCHANGES;
+use quorate_machine::versions::{EXCHANGES, OUTBOXES};
 use quorate_machine::work::{Kind, Step};
 use quorate_machine::{FORMAT_VERSION, MemoryStore, apply_within, check, digest, read};
 use quorate_model::naive::Naive;
@@ -193,6 +193,14 @@ impl Machine {
         Ok((steps.split_off(before), store))
     }
 
+    /// What an entry does before its commands.
+    fn begun(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
+        let applied =
+            apply_within(&mut self.store.clone(), &encoded(self.version(), clock_ms, &[]), self.rows_max);
+        let steps = applied.map_err(|error| format!("the machine failed: {error}"))?.steps;
+        Ok(steps.into_iter().take_while(|step| !is_of_end(step)).collect())
+    }
+
     /// What an entry forwards, and what it hands out and does not get through with, after its commands.
     fn ended(&self, clock_ms: u64, verbs: &[Op]) -> Result<Vec<Step>, String> {
         let mut store = self.store.clone();
@@ -246,16 +254,26 @@ fn failed(problem: String) -> TestCaseError {
 /// Carries out entries by the model and, if there is one, by the machine.
 fn run(entries: Vec<Entry>, mut machine: Option<Machine>, tally: &mut Tally) -> Result<(), TestCaseError> {
     let (mut naive, mut names) = (Naive::default(), rules::Names::default());
+    // Without a machine, some histories still get to fan-outs that take several entries.
+    naive.entry_rows = entries.len().is_multiple_of(4).then_some(ROWS_PER_COPY);
     let mut clock_ms = 1_000_000u64;
     for entry in entries {
         clock_ms = clock_ms.saturating_add_signed(entry.advance_ms);
         let version = machine.as_ref().map_or(FORMAT_VERSION, Machine::version);
+        if let Some(machine) = &machine {
+            (naive.entry_rows, naive.told) =
+                (Some(machine.rows_max), Some(machine.begun(clock_ms).map_err(failed)?));
+        }
         naive.begin(version, clock_ms);
+        naive.told = None;
         let (mut verbs, mut expected): (Vec<Op>, Vec<Outcome>) = (Vec::new(), Vec::new());
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
             // A leader proposes nothing that the active version lacks.
-            let is_known = |op: &Op| version >= EXCHANGES || op.check_before_exchanges().is_ok();
+            let is_known = |op: &Op| {
+                (version >= EXCHANGES || op.check_before_exchanges().is_ok())
+                    && (version >= OUTBOXES || op.check_before_outboxes().is_ok())
+            };
             let op = Some(op.resolve(&naive)).filter(is_known).unwrap_or(Op::Tick(Tick {}));
             verbs.push(op.clone());
             tally::add(tally, op.name(), 1);
@@ -309,7 +327,7 @@ proptest! {
     }
 
     #[test]
-    fn exchanges_and_queue_options_match_the_model(entries in routed_entries(), rows_max in prop::option::of(1u64..400)) {
+    fn exchanges_and_queue_options_match_the_model(entries in routed_entries(), rows_max in prop::option::of(prop_oneof![1u64..48, 1u64..400])) {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
     }
 

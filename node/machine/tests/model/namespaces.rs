@@ -31,6 +31,8 @@ impl Putting {
             queues: some(most),
             subscriptions: some(most.min(1)),
             consumers: some(most.min(2)),
+            keys: u64::from(self.most == Some(3)),
+            idempotency_keys: u64::from(self.most == Some(2)),
             ..Quotas::default()
         });
         Op::PutNamespace(PutNamespace { name: self.name.into(), revision, quotas })

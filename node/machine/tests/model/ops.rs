@@ -224,7 +224,7 @@ fn attach(session: u8, place: Place, credit: u32) -> Op {
         name: format!("worker {session}"),
         // As few as one message has, or as many as some have, or the default.
         credit_bytes: [0, 1, 40, 200][usize::from(session) % 4],
-        role: 0,
+        ..Attach::default()
     })
 }
 

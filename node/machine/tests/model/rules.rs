@@ -143,9 +143,12 @@ fn is_suspect(row: &Row) -> bool {
 
 /// What is on offer is offered to nobody, or nobody could take it.
 fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), String> {
-    // Who has not followed the subscription gets nothing.
+    // Who has not followed the subscription, or is on standby, gets nothing.
+    let is_passive = |id: &u64| naive.consumers[id].role == quorate_machine::command::Role::Passive;
+    let oldest = consumers(naive, queue, sub).map(|(id, _)| id).find(|id| !is_passive(id));
+    let is_standby = |id: &u64| sub.single_active && !is_passive(id) && Some(*id) != oldest;
     let free: Vec<u64> = consumers(naive, queue, sub)
-        .filter(|(id, _)| !sub.following.contains_key(id))
+        .filter(|(id, _)| !sub.following.contains_key(id) && !is_standby(id))
         .filter(|(id, row)| sub.held(*id).len() < row.credit as usize)
         .filter(|(id, row)| {
             let bytes = |position| queue.message(position).bytes.len() as u64;
@@ -157,7 +160,7 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
         .collect();
     let is_idle = |id: &u64| sub.held(*id).is_empty();
     let is_waited_for = sub.open().any(|row| row.at == At::Ready && is_suspect(row) && !sub.is_parked(row));
-    let mut with_credit = consumers(naive, queue, sub).filter(|(_, row)| row.credit > 0);
+    let mut with_credit = consumers(naive, queue, sub).filter(|(id, row)| row.credit > 0 && !is_standby(id));
     let aside = with_credit.find(|(id, _)| !sub.following.contains_key(id)).filter(|_| is_waited_for);
     let active = consumers(naive, queue, sub).next();
     if naive.unassigned.contains(&(queue.id, sub.id)) {

@@ -4,13 +4,16 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use prost::Message as _;
 use quorate_machine::command::{
-    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, HeaderRule, Label, Op, Publish,
-    PublishTo, QueueOptions, RemoveExchange, RemoveQueue, RenewQueue, Transact,
+    Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, HeaderRule, Label, OnFull, Op,
+    Publish, PublishTo, QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Transact,
 };
+use quorate_machine::limits::SHARED_BYTES_MIN;
 use quorate_machine::message::{Header, Message};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_model::naive::Naive;
-use quorate_terms::routing::{DEATH_HEADER, EXCHANGE_HEADER, EXCHANGES, ROUTING_KEY_HEADER};
+use quorate_terms::routing::{
+    DEATH_HEADER, DELAY_HEADER, EXCHANGE_HEADER, EXCHANGES, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER,
+};
 
 use crate::ops::{Input, QUEUES, namespace, place, queue};
 use crate::settings::Spoilt;
@@ -22,7 +25,9 @@ const PATTERNS: &[&str] =
     &["", "#", "*", "free", "orders.#", "*.eu", "#.eu.#", "orders.eu", "a.b.c.d.e.*", ".#"];
 
 /// What a search has to meet.
-pub const CASES: [&str; 7] = [
+pub const CASES: [&str; 9] = [
+    "over a limit on ready messages",
+    "fan-out deferred",
     "in use",
     "unknown exchange",
     "fanned out",
@@ -35,8 +40,12 @@ pub const CASES: [&str; 7] = [
 /// Changes the command of another input.
 #[derive(Clone, Debug)]
 pub enum Twist {
-    Options(QueueOptions),
-    Role(i32),
+    /// With a limit on messages and one on bytes, and whether they reject.
+    Options(QueueOptions, (u64, u64, bool)),
+    /// A role, a priority, and whether the consumer discards what it parks.
+    Role(i32, i32, bool),
+    /// Replaces the options of an existing queue.
+    Replace(Box<Twist>),
     /// Exchanges and routing keys for the messages in turn, and a tolerance.
     Via(Vec<(String, Vec<&'static str>)>, i32),
 }
@@ -58,34 +67,57 @@ pub fn options() -> impl Strategy<Value = Twist> {
     let to_queue = (Just(String::new()), one_of(&QUEUES[..3]).prop_map(Some));
     let to = prop_oneof![(exchange_or_none(), prop::option::of(one_of(KEYS))), to_queue]
         .prop_map(|(exchange, routing_key)| DeadLetter { exchange, routing_key });
-    (rarely(), select(&[0, 0, 100, 2000][..]), 0..3u32, header(), header(), prop::option::weighted(0.8, to))
-        .prop_map(|(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter)| {
-            // Queues with priorities drop unroutable dead letters, as AMQP queues do by default.
-            let amqp = Label { name: "amqp.durable".into(), value: "true".into() };
-            let labels = Vec::from_iter((max_priority > 0).then_some(amqp));
-            Twist::Options(QueueOptions {
-                labels,
-                auto_delete,
-                expires_ms,
-                max_priority,
-                key_header,
-                id_header,
-                dead_letter,
-            })
-        })
+    let ready =
+        (rarely(), rarely()).prop_map(|(zero_length, zero_bytes)| ReadyLimit { zero_length, zero_bytes });
+    let limits = (select(&[0, 1, 3, 8][..]), select(&[0, 0, 1, 12, 20_000][..]), prop::bool::weighted(0.3));
+    let newer = (prop::option::of(ready), limits, rarely(), 0..2u32);
+    (
+        rarely(),
+        select(&[0, 0, 100, 2000][..]),
+        0..3u32,
+        header(),
+        header(),
+        prop::option::weighted(0.8, to),
+        newer,
+    )
+        .prop_map(
+            |(auto_delete, expires_ms, max_priority, key_header, id_header, dead_letter, newer)| {
+                let (ready_limit, limits, single_active, normal_priority) = newer;
+                // Queues with priorities drop unroutable dead letters, as AMQP queues do by default.
+                let amqp = Label { name: "amqp.durable".into(), value: "true".into() };
+                let labels = Vec::from_iter((max_priority > 0).then_some(amqp));
+                Twist::Options(
+                    QueueOptions {
+                        labels,
+                        auto_delete,
+                        expires_ms,
+                        max_priority,
+                        key_header,
+                        id_header,
+                        dead_letter,
+                        ready_limit,
+                        single_active,
+                        normal_priority,
+                    },
+                    limits,
+                )
+            },
+        )
 }
 
 fn bind() -> impl Strategy<Value = Op> {
     let target = prop_oneof![3 => (one_of(&QUEUES[..5]), Just(false)), 1 => (one_of(NAMES), Just(true))];
-    let rule = (one_of(&["kind", "size"]), prop::option::of(one_of(&["b", "9"])))
-        .prop_map(|(name, value)| HeaderRule { name, value });
+    let rule =
+        (one_of(&["kind", "size", "x-last-death-reason"]), prop::option::of(one_of(&["b", "9", "expired"])))
+            .prop_map(|(name, value)| HeaderRule { name, value });
     let rules = prop_oneof![
         2 => Just((String::new(), Vec::new(), false)),
         3 => (one_of(PATTERNS), prop::collection::vec(rule, 0..3), any::<bool>()),
     ];
-    (one_of(NAMES), target, rules, rarely()).prop_map(
-        |(source, (target, to_exchange), (key, headers, match_any), remove)| {
-            let binding = Binding { source, target, to_exchange, key, headers, match_any };
+    (one_of(NAMES), target, rules, rarely(), rarely()).prop_map(
+        |(source, (target, to_exchange), (key, headers, match_any), remove, is_labelled)| {
+            let labels = Vec::from_iter(is_labelled.then(Label::default));
+            let binding = Binding { source, target, to_exchange, key, headers, match_any, labels };
             Op::Bind(Bind { namespace: namespace(), binding, remove })
         },
     )
@@ -93,12 +125,13 @@ fn bind() -> impl Strategy<Value = Op> {
 
 /// Declares an exchange, or changes a binding.
 pub fn routing() -> impl Strategy<Value = Input> {
-    let declare = (one_of(&NAMES[..4]), 0..5, any::<bool>(), rarely(), exchange_or_none()).prop_map(
-        |(name, kind, auto_delete, internal, alternate)| {
-            let exchange = Exchange { kind, auto_delete, internal, alternate, labels: Vec::new() };
-            Op::DeclareExchange(DeclareExchange { namespace: namespace(), name, exchange })
-        },
-    );
+    let declare =
+        (one_of(&NAMES[..4]), 0..5, any::<bool>(), rarely(), exchange_or_none(), rarely(), rarely())
+            .prop_map(|(name, kind, auto_delete, internal, alternate, delays, replace)| {
+                let exchange =
+                    Exchange { kind, auto_delete, internal, alternate, labels: Vec::new(), delays };
+                Op::DeclareExchange(DeclareExchange { namespace: namespace(), name, exchange, replace })
+            });
     prop_oneof![1 => declare, 3 => bind()].prop_map(|op| Input::Fixed(op.into()))
 }
 
@@ -133,22 +166,33 @@ pub fn op() -> impl Strategy<Value = Input> {
     let attach = (0..12u8, place(), any::<bool>()).prop_map(|(session, (queue, sub), is_default)| {
         Input::Attach { session, place: (queue, if is_default { 0 } else { sub }), credit: 3 }
     });
-    let twisted = prop_oneof![4 => (sending, via), 1 => (create, options()), 1 => (attach, (0..4).prop_map(Twist::Role))];
+    let role = (select(&[0, 0, 0, 1, 2, 3][..]), -1..2, any::<bool>())
+        .prop_map(|(role, priority, discards)| Twist::Role(role, priority, discards));
+    let twisted = prop_oneof![4 => (sending, via), 1 => (create, prop_oneof![options(), options().prop_map(|twist| Twist::Replace(twist.into()))]), 2 => (attach, role)];
     prop_oneof![7 => twisted.prop_map(|both| Input::Twisted(both.into())), 2 => routing(), 1 => ending()]
 }
 
 impl Twist {
     pub fn apply(&self, op: Op) -> Op {
         match (self, op) {
-            (Self::Options(options), Op::CreateQueue(mut create)) => {
+            (Self::Options(options, (max_length, max_bytes, rejects)), Op::CreateQueue(mut create)) => {
+                if options.ready_limit.is_some() && max_length + max_bytes > 0 {
+                    let on_full = if *rejects { OnFull::Reject } else { OnFull::DropOldest };
+                    (create.queue.max_length, create.queue.max_bytes) = (*max_length, *max_bytes);
+                    create.queue.on_full = on_full.into();
+                }
                 // So that messages die in several queues.
                 if options.max_priority > 0 {
                     create.queue.ttl_ms = 100;
                 }
-                Op::DeclareQueue(DeclareQueue { create, options: options.clone() })
+                Op::DeclareQueue(DeclareQueue { create, options: options.clone(), replace: false })
             }
-            (Self::Role(role), Op::Attach(mut attach)) => {
-                attach.role = *role;
+            (Self::Replace(twist), op) => match twist.apply(op) {
+                Op::DeclareQueue(declare) => Op::DeclareQueue(DeclareQueue { replace: true, ..declare }),
+                other => other,
+            },
+            (Self::Role(role, priority, discards), Op::Attach(mut attach)) => {
+                (attach.role, attach.priority, attach.discards) = (*role, *priority, *discards);
                 Op::Attach(attach)
             }
             (Self::Via(..), Op::Publish(Publish { queue, lengths, messages, attributes, .. })) => {
@@ -175,6 +219,12 @@ fn address(batch: &mut PublishTo, addresses: &[(String, Vec<&str>)]) {
         let mut message = Message::decode(batch.messages.split_to(*length as usize)).expect("a message");
         message.headers.push(header(EXCHANGE_HEADER, exchange));
         message.headers.extend(keys.iter().map(|key| header(ROUTING_KEY_HEADER, key)));
+        match (encoded.len() + keys.len() + exchange.len()) % 6 {
+            0 => message.body = vec![7; SHARED_BYTES_MIN].into(),
+            1 => message.headers.push(header(DELAY_HEADER, "150")),
+            2 => message.headers.push(header(MORE_HEADERS_HEADER, "\u{4}size\0\u{1}9")),
+            _ => {}
+        }
         encoded.push(message.encode_to_vec());
     }
     (batch.lengths, batch.messages) = Publish::pack(&encoded);
@@ -184,7 +234,9 @@ pub fn count(naive: &Naive, answer: &Outcome, tally: &mut Tally) {
     let mut add = |case, is_met: bool| tally::add(tally, case, is_met.into());
     add("in use", matches!(answer, Err(Refusal::InUse { .. })));
     add("unknown exchange", matches!(answer, Err(Refusal::UnknownExchange(_))));
+    add("over a limit on ready messages", !naive.over_limit().is_empty());
     if let Ok(Reply::Transacted(done)) = answer {
+        add("fan-out deferred", done.fan_out != 0);
         add("fanned out", done.published.iter().filter(|placed| placed.nth == 0).count() > 2);
         add("skipped", !done.unroutable.is_empty());
         add("rejected", !done.rejected.is_empty());

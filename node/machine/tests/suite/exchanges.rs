@@ -6,13 +6,15 @@ use quorate_machine::command::{
     ExchangeKind, Forward, HeaderRule, Label, OnFull, Op, Publish, PublishTo, PutNamespace, QueueOptions,
     QueueSettings, Quotas, RemoveExchange, RemoveQueue, RenewQueue, Role, Tick, Tolerance, Transact,
 };
-use quorate_machine::limits::{BINDINGS_MAX, COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, TRANSACTION_REACH_MAX};
+use quorate_machine::limits::{BINDINGS_MAX, DEATH_RECORDS_MAX, ROUTING_ROWS_MAX, TARGET_BINDINGS_MAX};
 use quorate_machine::message::{Header, Message};
+use quorate_machine::read::Bindings;
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::{MemoryStore, apply, check, read};
 use quorate_model::naive::Naive;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 
+use crate::both::Both;
 use crate::common::{World, holder};
 use crate::lockstep::lockstep;
 
@@ -67,6 +69,7 @@ pub fn everything_new() -> Vec<Op> {
         key_header: Some(String::new()),
         dead_letter: Some(DeadLetter { exchange: "inner".into(), routing_key: Some("dead".into()) }),
         id_header: Some("id".into()),
+        ..QueueOptions::default()
     };
     let ring =
         QueueSettings { max_length: 1, on_full: OnFull::DropOldest.into(), ..QueueSettings::default() };
@@ -82,10 +85,17 @@ pub fn everything_new() -> Vec<Op> {
         })
     };
     vec![
-        Op::DeclareQueue(DeclareQueue { create: CreateQueue { queue: ring, ..queue("ring") }, options }),
+        Op::DeclareQueue(DeclareQueue {
+            create: CreateQueue { queue: ring, ..queue("ring") },
+            options,
+            replace: false,
+        }),
         Op::CreateQueue(queue(WIDE)),
         Op::CreateQueue(queue(&"n".repeat(240))),
-        exchange("inner", Exchange { kind, auto_delete: true, internal: true, alternate, labels }),
+        exchange(
+            "inner",
+            Exchange { kind, auto_delete: true, internal: true, alternate, labels, delays: false },
+        ),
         exchange("gone", Exchange::default()),
         add(Binding { to_exchange: true, ..binding("amq.topic", "inner", "in.#") }),
         add(Binding { headers, match_any: true, ..binding("inner", WIDE, "") }),
@@ -119,7 +129,7 @@ fn cycle_of_forward_rule_and_dead_letter_exchange_terminates() {
     let forward = Forward { expired: "jobs".into(), ..Forward::default() };
     let mut world = World::new();
     world.entry(vec![
-        Op::DeclareQueue(DeclareQueue { create: brief("jobs"), options }),
+        Op::DeclareQueue(DeclareQueue { create: brief("jobs"), options, replace: false }),
         Op::CreateQueue(CreateQueue { forward, ..brief("back") }),
         via("", ["jobs"]),
     ]);
@@ -134,7 +144,7 @@ fn after_deaths(deaths: usize) -> usize {
         let mut create = queue(&nth.to_string());
         create.queue.ttl_ms = u64::from(nth < deaths);
         let options = QueueOptions { dead_letter: Some(next), ..QueueOptions::default() };
-        Op::DeclareQueue(DeclareQueue { create, options })
+        Op::DeclareQueue(DeclareQueue { create, options, replace: false })
     };
     let ticks = vec![Op::Tick(Tick::default()); 2 * deaths];
     let (mut store, mut naive) = (MemoryStore::new(), Naive::default());
@@ -152,7 +162,7 @@ fn the_history_of_a_dead_letter_is_bounded() {
 
 fn bounded(world: &mut World, op: Op) -> Result<Reply, Refusal> {
     let reply = world.one(op);
-    assert!(world.rows() < COMMAND_ROWS_MAX + 4 * BINDINGS_MAX, "{} rows for {reply:?}", world.rows());
+    assert!(world.rows() < ROUTING_ROWS_MAX + BINDINGS_MAX, "{} rows for {reply:?}", world.rows());
     reply
 }
 
@@ -166,16 +176,15 @@ fn the_work_on_many_bindings_is_bounded() {
     let world = &mut World { unchecked: true, ..World::new() };
     let topic = exchange("x", Exchange { kind: ExchangeKind::Topic.into(), ..Exchange::default() });
     world.entry(vec![topic, Op::CreateQueue(queue("a")), Op::CreateQueue(queue("b"))]);
-    for number in 0..BINDINGS_MAX {
+    for number in 0..TARGET_BINDINGS_MAX {
         bounded(world, bind("x", "a", &format!("*.{number}"))).expect("there is room");
     }
-    assert_eq!(limit_of(world, bind("x", "a", "plain")), BINDINGS_MAX);
-    assert_eq!(limit_of(world, bind("x", "b", "#")), BINDINGS_MAX);
+    assert_eq!(limit_of(world, bind("x", "a", "plain")), TARGET_BINDINGS_MAX);
     bounded(world, bind("x", "b", "plain")).expect("another target and another prefix");
-    assert_eq!(limit_of(world, via("x", 0..1024)), COMMAND_ROWS_MAX);
+    assert_eq!(limit_of(world, via("x", 0..1024)), ROUTING_ROWS_MAX);
     bounded(world, via("x", ["same.1"; 1024])).expect("a key is routed once");
     bounded(&mut world.again(), remove_queue("a")).expect("it is unused");
-    for is_gone in [false, true] {
+    for is_gone in [false, false, true] {
         assert_eq!(bounded(world, remove_exchange("x")), Ok(Reply::ExchangeRemoved { is_gone }));
         check::check(&world.store).expect("the state is sound");
     }
@@ -195,13 +204,29 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
 }
 
 #[test]
-fn a_message_reaches_as_many_queues_as_documented() {
-    let world = &mut World { unchecked: true, ..World::new() };
-    let another = |name: &str| vec![Op::CreateQueue(queue(name)), bind("amq.fanout", name, "")];
-    world.entry((0..TRANSACTION_REACH_MAX).flat_map(|number| another(&number.to_string())).collect());
-    let reply = bounded(world, via("amq.fanout", [""]));
-    let Ok(Reply::Transacted(done)) = reply else { panic!("{reply:?}") };
-    assert_eq!(done.published.len() as u64, TRANSACTION_REACH_MAX);
-    world.entry(another("last"));
-    assert_eq!(limit_of(world, via("amq.fanout", [""])), TRANSACTION_REACH_MAX);
+fn version_5_entries_reject_what_version_6_adds() {
+    let new = crate::outbox::everything_new().into_iter().filter(|op| op.check_before_outboxes().is_err());
+    assert_eq!(new.clone().count(), 6);
+    for op in new {
+        let entry = Batch { format_version: 5, time_ms: 1, commands: vec![op.clone().into()] }.encode();
+        let replies = apply(&mut MemoryStore::new(), &entry).expect("memory works").replies;
+        assert!(matches!(replies[0], Err(Refusal::Invalid { field: "version", .. })), "{op:?}: {replies:?}");
+    }
+}
+
+#[test]
+fn unbinding_with_labels_also_removes_a_binding_that_version_5_stored_without_them() {
+    let labelled = |remove| {
+        let binding = Binding { labels: vec![Label::default()], ..binding("amq.direct", "a", "") };
+        Op::Bind(Bind { binding, remove, ..Bind::default() })
+    };
+    for (format_version, left) in [(5, 0), (6, 1)] {
+        let mut both = Both::with([Op::CreateQueue(queue("a"))]);
+        let batch = Batch { format_version, time_ms: 0, commands: vec![bind("amq.direct", "a", "").into()] };
+        lockstep(&mut both.store, &mut both.naive, &batch).expect("it is valid");
+        [false, true].into_iter().for_each(|remove| both.run(labelled(remove)));
+        let (found, _) =
+            read::bindings(&both.store, "default", Bindings::ToQueue("a"), &[]).expect("it exists");
+        assert_eq!(found.len(), left);
+    }
 }

@@ -153,6 +153,7 @@ fn namespaces() -> Vec<Op> {
         bytes: 4_000,
         messages_per_second: 5,
         connections: 6,
+        ..Quotas::default()
     };
     let put =
         |name: &str, revision, quotas| Op::PutNamespace(PutNamespace { name: name.into(), revision, quotas });
@@ -424,7 +425,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
         assert_eq!(
             tables,
-            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 3 * u8::from(version >= 6))
+            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 7 * u8::from(version >= 6))
                 .collect(),
             "a row in every table"
         );

@@ -2,75 +2,26 @@
 //! reference model follows every entry.
 
 use prost::Message as _;
-use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Batch, Caller, Command, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Forward,
-    Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions, QueueSettings, Tick,
-    UpdateQueue, UpdateSub, User,
+    Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Exchange,
+    Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions, QueueSettings,
+    ReadyLimit, UpdateQueue, UpdateSub, User,
 };
-use quorate_machine::limits::OUTBOX_RETRY_MS_MAX;
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Stat, Warning};
-use quorate_machine::store::Read as _;
 use quorate_machine::tables::{Blocked, Table};
-use quorate_model::naive::Naive;
 
-use crate::common::publish;
+use crate::both::Both;
+use crate::common::{holder, publish};
 use crate::exchanges::{bind, via};
-use crate::lockstep::lockstep;
-
-#[derive(Default)]
-struct Both {
-    store: MemoryStore,
-    naive: Naive,
-    time_ms: u64,
-}
+use crate::fan_out::send;
 
 impl Both {
-    fn with(ops: impl IntoIterator<Item = Op>) -> Self {
-        let mut both = Self::default();
-        ops.into_iter().for_each(|op| both.run(op));
-        both
-    }
-
-    fn run(&mut self, command: impl Into<Command>) {
-        let batch = Batch::new(self.time_ms, vec![command.into()]);
-        lockstep(&mut self.store, &mut self.naive, &batch).expect("it is valid");
-    }
-
-    fn run_as(&mut self, name: &str, op: Op) {
-        let known = &self.naive.users[name];
-        self.run(Command { caller: Some(Caller { user: known.id, revision: known.revision }), ..op.into() });
-    }
-
-    /// Creates a user who may do everything, or deletes it.
-    fn set_user(&mut self, name: &str, exists: bool) {
-        let permissions = vec![Permission::Admin.into()];
-        let grants = vec![Grant { namespace: "*".into(), resource: 0, pattern: "*".into(), permissions }];
-        let user = exists.then(|| User { password: "$".into(), grants, ..User::default() });
-        let revision = self.naive.users.get(name).map_or(0, |known| known.revision);
-        self.run(Op::PutUser(PutUser { name: name.into(), revision, user }));
-    }
-
     /// `jobs` holds one message, so each publish dead-letters the one before.
     fn publish(&mut self, bodies: &str) {
         bodies
             .chars()
             .for_each(|body| self.run(Op::Publish(publish("jobs", (0, 0), 0, &[&body.to_string()]))));
-    }
-
-    /// Lets every outbox become due, also those that an exchange then fills.
-    fn wait(&mut self) {
-        for _ in 0..2 {
-            self.time_ms += OUTBOX_RETRY_MS_MAX;
-            self.run(Op::Tick(Tick {}));
-        }
-    }
-
-    fn bodies(&self, queue: &str) -> String {
-        let (found, _) = read::peek(&self.store, "default", queue, "", 0, 0, None).expect("it exists");
-        let bodies = found.into_iter().flat_map(|one| Message::decode(one.message).expect("a message").body);
-        bodies.map(char::from).collect()
     }
 
     /// Pending, forwarded and dropped copies of `jobs`.
@@ -79,31 +30,23 @@ impl Both {
             read::stat(&self.store, "default", "jobs", "").expect("it exists");
         [pending_copies, counts.forwarded, counts.not_forwarded]
     }
-
-    fn warnings(&self) -> Vec<Warning> {
-        read::warnings(&self.store, "default", "jobs").expect("it exists")
-    }
-
-    fn is_empty(&self, table: Table) -> bool {
-        self.store.first(&[table as u8], &[table as u8 + 1]).expect("memory works").is_none()
-    }
 }
 
-fn limited(name: &str, max_length: u64, on_full: OnFull) -> CreateQueue {
+pub fn limited(name: &str, max_length: u64, on_full: OnFull) -> CreateQueue {
     let queue = QueueSettings { max_length, on_full: on_full.into(), ..QueueSettings::default() };
     CreateQueue { name: name.into(), queue, ..CreateQueue::default() }
 }
 
-fn target(name: &str, max_length: u64) -> Op {
+pub fn target(name: &str, max_length: u64) -> Op {
     Op::CreateQueue(limited(name, max_length, OnFull::Reject))
 }
 
-fn set_limit(name: &str, max_length: u64) -> Op {
+pub fn set_limit(name: &str, max_length: u64) -> Op {
     let queue = limited(name, max_length, OnFull::Reject).queue;
     Op::UpdateQueue(UpdateQueue { name: name.into(), queue, ..UpdateQueue::default() })
 }
 
-fn delete(name: &str) -> Op {
+pub fn delete(name: &str) -> Op {
     Op::DeleteQueue(DeleteQueue { namespace: String::new(), name: name.into() })
 }
 
@@ -115,18 +58,51 @@ fn with_rule() -> Op {
     Op::CreateQueue(CreateQueue { forward: to_dead(), ..limited("jobs", 1, OnFull::DropOldest) })
 }
 
-fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
+pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
     let dead_letter = Some(DeadLetter { exchange: exchange.into(), routing_key: Some("dead".into()) });
     let labels = labels.iter().map(|(name, value)| Label { name: (*name).into(), value: (*value).into() });
     let options = QueueOptions { dead_letter, labels: labels.collect(), ..QueueOptions::default() };
-    Op::DeclareQueue(DeclareQueue { create: limited(name, 1, OnFull::DropOldest), options })
+    Op::DeclareQueue(DeclareQueue { create: limited(name, 1, OnFull::DropOldest), options, replace: false })
 }
 
 const AMQP: (&str, &str) = ("amqp.durable", "true");
 
 /// For the golden files: leaves a row in each table of version 6.
 pub fn everything_new() -> Vec<Op> {
-    vec![declare("blocked", "missing", &[]), via("", ["blocked"]), via("", ["blocked"])]
+    let ready_limit = Some(ReadyLimit { zero_length: true, zero_bytes: true });
+    let options =
+        QueueOptions { ready_limit, single_active: true, normal_priority: 4, ..QueueOptions::default() };
+    let mut create = limited("sized", 9, OnFull::DropOldest);
+    create.queue.max_bytes = 1 << 20;
+    let declare_sized = |replace| {
+        Op::DeclareQueue(DeclareQueue { create: create.clone(), options: options.clone(), replace })
+    };
+    let exchange = Exchange { delays: true, ..Exchange::default() };
+    let later = |replace| {
+        Op::DeclareExchange(DeclareExchange {
+            name: "later".into(),
+            exchange: exchange.clone(),
+            replace,
+            ..DeclareExchange::default()
+        })
+    };
+    let labels = vec![Label { name: "x-owner".into(), value: "shop".into() }];
+    let binding = Binding { source: "later".into(), target: "sized".into(), labels, ..Binding::default() };
+    let attach = Attach {
+        queue: "sized".into(),
+        session: holder(50),
+        priority: -3,
+        discards: true,
+        ..Attach::default()
+    };
+    let mut all = vec![declare("blocked", "missing", &[]), via("", ["blocked"]), via("", ["blocked"])];
+    all.extend([declare_sized(false), declare_sized(true), later(false), later(true), Op::Attach(attach)]);
+    all.push(Op::Bind(Bind { binding, ..Bind::default() }));
+    all.extend((0..32).map(|key| bind("later", "blocked", &"k".repeat(key))));
+    let user = |revision, user| Op::PutUser(PutUser { name: "gone".into(), revision, user });
+    all.extend([user(0, Some(User { password: "$".into(), ..User::default() })), user(1, None)]);
+    all.push(send("later", &[&"x".repeat(16 << 10)]));
+    all
 }
 
 #[test]
@@ -136,7 +112,7 @@ fn copies_for_a_full_target_arrive_in_order_when_it_has_space() {
         both.publish("abcde");
         both.wait();
         assert_eq!((both.bodies("dead").as_str(), both.counts()), ("a", [3, 1, 0]));
-        assert_eq!(both.warnings(), [Warning::CopiesBlocked("queue dead".into(), 3, Blocked::Full)]);
+        assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked("queue dead".into(), 3, Blocked::Full)]);
         both.run(set_limit("dead", 2));
         both.publish("f"); // the new copy must not take the free place
         both.wait();
@@ -168,7 +144,7 @@ fn dead_letters_wait_for_a_missing_exchange_and_binding() {
         both.publish("c");
         both.wait();
         assert_eq!(
-            both.warnings(),
+            both.warnings("jobs"),
             [Warning::CopiesBlocked("exchange \"late\"".into(), 2, Blocked::Unroutable)]
         );
         both.run(bind("late", "dead", "dead"));
@@ -181,7 +157,7 @@ fn dead_letters_wait_for_a_missing_exchange_and_binding() {
 fn at_most_once_amqp_queue_drops_a_dead_letter_that_matches_no_binding() {
     let mut both = Both::with([declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
-    assert_eq!((both.counts(), both.warnings()), ([0, 0, 1], vec![Warning::CopiesDropped(1)]));
+    assert_eq!((both.counts(), both.warnings("jobs")), ([0, 0, 1], vec![Warning::CopiesDropped(1)]));
 }
 
 #[test]
@@ -212,30 +188,84 @@ fn full_queue_of_a_fan_out_neither_delays_nor_duplicates_the_other_copies() {
 }
 
 #[test]
-fn copies_of_a_deleted_user_arrive_when_another_takes_over() {
+fn forwarded_copies_of_a_deleted_user_arrive_when_another_sets_the_rule() {
     let update = |forward| Op::UpdateSub(UpdateSub { queue: "jobs".into(), forward, ..UpdateSub::default() });
-    let (exchange, binding) = (declare("jobs", "amq.fanout", &[AMQP]), bind("amq.fanout", "dead", ""));
-    for (first, again) in [
-        (with_rule(), vec![update(Forward::default()), update(to_dead())]),
-        (exchange.clone(), vec![exchange]),
-        (binding.clone(), vec![binding]),
+    let mut both = Both::with([target("dead", 9)]);
+    ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
+    both.run_as("old", with_rule());
+    both.set_user("old", false);
+    both.publish("abc");
+    both.wait();
+    assert_eq!(both.counts(), [2, 0, 0]);
+    [Forward::default(), to_dead()].into_iter().for_each(|rule| both.run_as("new", update(rule)));
+    both.wait();
+    assert_eq!(both.bodies("dead"), "ab");
+}
+
+#[test]
+fn dead_letters_of_a_user_without_grants_arrive_when_another_declares_the_topology() {
+    for (again, warning) in [
+        (declare("jobs", "amq.fanout", &[AMQP]), ("jobs", Warning::DeadLetterStopped("amq.fanout".into()))),
+        (bind("amq.fanout", "dead", ""), ("dead", Warning::BindingStopped("amq.fanout".into()))),
     ] {
         let mut both = Both::with([target("dead", 9), bind("amq.fanout", "dead", "")]);
         ["old", "new"].into_iter().for_each(|name| both.set_user(name, true));
-        both.run_as("old", first);
+        both.run_as("old", again.clone());
         both.run(declare("jobs", "amq.fanout", &[AMQP])); // no effect if it exists
-        both.set_user("old", false);
+        both.run(both.put_user("old", Some(Vec::new())));
+        assert_eq!(both.warnings(warning.0), [warning.1]);
+        both.run_as("new", both.put_user("old", None)); // this must not revive it
         both.publish("abc");
         both.wait();
         assert_eq!(both.counts(), [2, 0, 0]);
-        again.into_iter().for_each(|op| both.run_as("new", op));
+        both.run_as("new", again);
         both.wait();
         assert_eq!(both.bodies("dead"), "ab");
     }
 }
 
 #[test]
-fn topology_works_while_any_user_who_declared_it_exists() {
+fn topology_of_a_deleted_user_works_while_the_user_who_deleted_it_has_the_grants() {
+    let raise = quorate_machine::command::RaiseVersion { to: quorate_machine::FORMAT_VERSION };
+    let mut both = Both::with([Op::RaiseVersion(raise), target("dead", 9)]);
+    ["app", "first", "second", "root"].into_iter().for_each(|name| both.set_user(name, true));
+    both.run_as("app", declare("jobs", "amq.fanout", &[]));
+    both.run_as("app", bind("amq.fanout", "dead", ""));
+    both.run_as("first", both.put_user("app", None));
+    both.publish("ab");
+    both.run_as("second", both.put_user("first", None));
+    both.publish("c");
+    assert_eq!((both.bodies("dead").as_str(), both.warnings("dead")), ("ab", vec![]));
+    both.run(both.put_user("second", Some(Vec::new())));
+    both.publish("d");
+    assert_eq!(both.counts(), [1, 2, 0]);
+}
+
+#[test]
+fn binding_stops_when_its_owner_loses_the_grant_on_its_target() {
+    let grant = |pattern: &str, permission: Permission| Grant {
+        namespace: "default".into(),
+        resource: 0,
+        pattern: pattern.into(),
+        permissions: vec![permission.into()],
+    };
+    let mut both = Both::with([target("pay", 9)]);
+    both.set_user("root", true);
+    both.run(
+        both.put_user(
+            "ops",
+            Some(vec![grant("amq.*", Permission::Consume), grant("pay", Permission::Manage)]),
+        ),
+    );
+    both.run_as("ops", bind("amq.fanout", "pay", ""));
+    both.run(send("amq.fanout", &["a"]));
+    both.run(both.put_user("ops", Some(vec![grant("*", Permission::Consume)])));
+    both.run(send("amq.fanout", &["b"]));
+    assert_eq!(both.bodies("pay"), "a");
+}
+
+#[test]
+fn topology_works_while_any_user_who_declared_it_has_the_grants() {
     for deleted in ["first", "second"] {
         let mut both = Both::with([target("dead", 9)]);
         for name in ["first", "second"] {
@@ -243,7 +273,7 @@ fn topology_works_while_any_user_who_declared_it_exists() {
             both.run_as(name, declare("jobs", "amq.fanout", &[]));
             both.run_as(name, bind("amq.fanout", "dead", ""));
         }
-        both.set_user(deleted, false);
+        both.run(both.put_user(deleted, Some(Vec::new())));
         both.publish("ab");
         assert_eq!(both.bodies("dead"), "a");
     }
@@ -290,18 +320,26 @@ fn owner_of_a_rule_with_another_target_does_not_release_blocked_copies() {
 }
 
 #[test]
-fn redeclaring_with_at_least_once_keeps_unroutable_dead_letters_from_then_on() {
-    let strategies: [&[_]; 3] = [&[AMQP], &[AMQP, ("x-dead-letter-strategy", "at-least-once")], &[AMQP]];
-    let mut both = Both::with(strategies.map(|labels| declare("jobs", "amq.direct", labels)));
+fn replacing_the_options_changes_where_dead_letters_go() {
+    let mut both = Both::with([target("dead", 9), declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
-    assert_eq!(both.counts(), [1, 0, 0]);
+    let Op::DeclareQueue(other) = declare("jobs", "", &[AMQP]) else { unreachable!() };
+    both.run(Op::DeclareQueue(other.clone()));
+    both.publish("c");
+    both.run(Op::DeclareQueue(DeclareQueue { replace: true, ..other }));
+    both.publish("d");
+    assert_eq!((both.bodies("dead").as_str(), both.counts()), ("c", [0, 1, 2]));
 }
 
 #[test]
 fn dead_letter_with_an_oversized_routing_key_does_not_block_later_ones() {
     let dead_letter = Some(DeadLetter { exchange: "amq.fanout".into(), routing_key: None });
     let options = QueueOptions { dead_letter, ..QueueOptions::default() };
-    let jobs = Op::DeclareQueue(DeclareQueue { create: limited("jobs", 1, OnFull::DropOldest), options });
+    let jobs = Op::DeclareQueue(DeclareQueue {
+        create: limited("jobs", 1, OnFull::DropOldest),
+        options,
+        replace: false,
+    });
     let mut both = Both::with([target("dead", 9), bind("amq.fanout", "dead", ""), jobs]);
     let headers = vec![Header { name: "quorate-routing-key".into(), value: "é".repeat(200).into() }];
     let (lengths, messages) =

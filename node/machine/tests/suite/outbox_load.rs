@@ -32,6 +32,7 @@ fn source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
     Op::DeclareQueue(DeclareQueue {
         create,
         options: QueueOptions { dead_letter, ..QueueOptions::default() },
+        replace: false,
     })
 }
 

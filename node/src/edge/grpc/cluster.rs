@@ -36,11 +36,14 @@ impl Cluster for Api {
             peer_addr: member.peer.peer_addr.clone(),
             voter: found.membership.is_voter(member.id),
         });
-        self.long(v1::MembersResponse {
-            cluster_id: quorate_raft::hex(&found.cluster_id),
-            members: members.collect(),
-            leader_id: found.leader,
-        })
+        self.long(
+            &context,
+            v1::MembersResponse {
+                cluster_id: quorate_raft::hex(&found.cluster_id),
+                members: members.collect(),
+                leader_id: found.leader,
+            },
+        )
     }
 
     async fn status(
@@ -51,7 +54,7 @@ impl Cluster for Api {
         let context = self.admit(&who, String::new()).await?;
         let accounts = self.0.accounts(&context).await.map_err(Failure::from)?;
         let replicas = accounts.into_iter().flat_map(replicas_out).collect();
-        self.long(v1::StatusResponse { replicas })
+        self.long(&context, v1::StatusResponse { replicas })
     }
 
     async fn transfer_leader(
@@ -96,7 +99,7 @@ impl Cluster for Api {
             self.0.recover(&context, &name).await.map_err(Failure::from)?;
         }
         let members = survivors.into_iter().map(survivor_out).collect();
-        self.long(v1::RecoverResponse { members })
+        self.long(&context, v1::RecoverResponse { members })
     }
 
     async fn backup(
@@ -139,7 +142,7 @@ impl Cluster for Api {
             self.0.diagnose(&context, &who).await.map_err(Failure::from)?;
         // The rest is of use without them.
         let metrics = openmetrics::page(samples).unwrap_or_default();
-        self.long(v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
+        self.long(&context, v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
@@ -148,7 +151,7 @@ impl Cluster for Api {
         let v1::AuditRequest { since_ms, user, from, limit } = request.into_inner();
         let found = self.0.acts(&context, since_ms, &user, from, limit).await.map_err(Failure::from)?;
         let acts = found.acts.into_iter().map(act_out).collect();
-        self.long(v1::AuditResponse { acts, next: found.next })
+        self.long(&context, v1::AuditResponse { acts, next: found.next })
     }
 
     async fn version(
@@ -163,7 +166,7 @@ impl Cluster for Api {
             let Versions { reads_from, reads_to, writes } = member.peer.versions;
             v1::MemberVersions { id: member.id, name: member.peer.name.clone(), reads_from, reads_to, writes }
         });
-        self.long(v1::VersionResponse { active, members: members.collect() })
+        self.long(&context, v1::VersionResponse { active, members: members.collect() })
     }
 
     async fn raise_version(

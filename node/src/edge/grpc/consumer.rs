@@ -57,6 +57,8 @@ fn attach_in(attach: v1::Attach) -> Attach {
         name,
         credit_bytes,
         role,
+        priority: attach.priority,
+        discards: attach.discards,
         ..Attach::default()
     }
 }

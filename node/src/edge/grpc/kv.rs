@@ -6,7 +6,7 @@ use quorate_proto::v1::kv_server::Kv;
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use super::credentials::credentials;
+use super::credentials::{connection, credentials};
 use super::status::Failure;
 
 #[tonic::async_trait]
@@ -17,7 +17,7 @@ impl Kv for Api {
         let context = self.admit(&who, namespace).await?;
         let (entries, applied_index) = self.0.keys(&context, &keys).await.map_err(Failure::from)?;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(v1::GetKvResponse { entries, applied_index })
+        self.long(&context, v1::GetKvResponse { entries, applied_index })
     }
 
     async fn list(
@@ -30,19 +30,20 @@ impl Kv for Api {
         let found = self.0.list_keys(&context, &prefix, &after, limit).await.map_err(Failure::from)?;
         let ((entries, more), applied_index) = found;
         let entries = entries.into_iter().map(entry_out).collect();
-        self.long(v1::ListKvResponse { entries, more, applied_index })
+        self.long(&context, v1::ListKvResponse { entries, more, applied_index })
     }
 
     async fn r#await(
         &self,
         request: Request<v1::AwaitKvRequest>,
     ) -> Result<Response<v1::AwaitKvResponse>, Status> {
-        let who = credentials(&request);
+        let (who, connection) = (credentials(&request), connection(&request));
         let v1::AwaitKvRequest { namespace, key, version, wait_ms } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
+        let _share = self.share(&context, connection.filter(|_| wait_ms > 0))?;
         let found = self.0.await_key(&context, key, version, wait_ms).await.map_err(Failure::from)?;
         let (entry, applied_index) = found;
-        self.long(v1::AwaitKvResponse { entry: entry.map(entry_out), applied_index })
+        self.long(&context, v1::AwaitKvResponse { entry: entry.map(entry_out), applied_index })
     }
 }
 

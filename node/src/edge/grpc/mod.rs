@@ -93,8 +93,9 @@ impl Api {
     }
 
     /// An answer that may be long, with the room that it takes until the client has taken it.
-    fn long<T: prost::Message>(&self, answer: T) -> Result<Response<T>, Status> {
-        let room = self.0.send_budget().try_acquire(answer.encoded_len()).map_err(Failure::from)?;
+    fn long<T: prost::Message>(&self, context: &Context, answer: T) -> Result<Response<T>, Status> {
+        let room =
+            self.0.send_budget().try_acquire(context.owner(), answer.encoded_len()).map_err(Failure::from)?;
         let mut response = Response::new(answer);
         response.extensions_mut().insert(Whole::new(room));
         Ok(response)

@@ -1,5 +1,6 @@
 //! gRPC handlers for the `Namespaces` service: namespaces and their quotas.
 
+use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_machine::command::Quotas;
 use quorate_machine::read::NamespaceInfo;
 use quorate_proto::v1;
@@ -7,8 +8,10 @@ use quorate_proto::v1::namespaces_server::Namespaces;
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use super::credentials::credentials;
+use super::credentials::{connection, credentials};
 use super::status::Failure;
+use crate::service::error::QueryError;
+use crate::service::namespaces::NewQuotas;
 
 #[tonic::async_trait]
 impl Namespaces for Api {
@@ -54,7 +57,7 @@ impl Namespaces for Api {
         let context = self.admit(&who, String::new()).await?;
         let (found, more) = self.0.namespaces(&context, &after, limit).await.map_err(Failure::from)?;
         let namespaces = found.into_iter().map(namespace_out).collect();
-        self.long(v1::ListNamespacesResponse { namespaces, more })
+        self.long(&context, v1::ListNamespacesResponse { namespaces, more })
     }
 
     async fn show(
@@ -67,17 +70,54 @@ impl Namespaces for Api {
         let namespace = Some(namespace_out(self.0.namespace(&context).await.map_err(Failure::from)?));
         Ok(Response::new(v1::ShowNamespaceResponse { namespace }))
     }
+
+    type OccupyStream = BoxStream<'static, Result<v1::Occupied, Status>>;
+
+    async fn occupy(
+        &self,
+        request: Request<v1::OccupyRequest>,
+    ) -> Result<Response<Self::OccupyStream>, Status> {
+        let (who, connection) = (credentials(&request), connection(&request));
+        let context = self.admit(&who, request.into_inner().namespace).await?;
+        let ended = self.0.occupy(context.clone()).await.map_err(Failure::from)?;
+        let share = self.share(&context, connection)?;
+        let last = stream::once(async move {
+            let _held = share;
+            Err(Failure::from(QueryError::from(ended.await)).into())
+        });
+        Ok(Response::new(stream::iter([Ok(v1::Occupied {})]).chain(last).boxed()))
+    }
 }
 
-fn quotas_in(quotas: Option<v1::Quotas>) -> Quotas {
-    let v1::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } =
+fn quotas_in(quotas: Option<v1::Quotas>) -> NewQuotas {
+    let v1::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
         quotas.unwrap_or_default();
-    Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections }
+    let (keys, idempotency_keys) = quotas.map(|it| (it.keys, it.idempotency_keys)).unwrap_or_default();
+    let others = Quotas {
+        queues,
+        subscriptions,
+        consumers,
+        bytes,
+        messages_per_second,
+        connections,
+        ..Quotas::default()
+    };
+    NewQuotas { others, keys, idempotency_keys }
 }
 
 fn namespace_out(info: NamespaceInfo) -> v1::Namespace {
-    let NamespaceInfo { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes } =
-        info;
+    let NamespaceInfo {
+        name,
+        revision,
+        quotas,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        bytes,
+        ..
+    } = info;
     let quotas = v1::Quotas {
         queues: quotas.queues,
         subscriptions: quotas.subscriptions,
@@ -85,7 +125,20 @@ fn namespace_out(info: NamespaceInfo) -> v1::Namespace {
         bytes: quotas.bytes,
         messages_per_second: quotas.messages_per_second,
         connections: quotas.connections,
+        keys: Some(quotas.keys),
+        idempotency_keys: Some(quotas.idempotency_keys),
     };
-    let quotas = Some(quotas);
-    v1::Namespace { name, revision, quotas, queues, subscriptions, consumers, producers, keys, bytes }
+    let (quotas, idempotency_keys) = (Some(quotas), info.idempotency_keys);
+    v1::Namespace {
+        name,
+        revision,
+        quotas,
+        queues,
+        subscriptions,
+        consumers,
+        producers,
+        keys,
+        bytes,
+        idempotency_keys,
+    }
 }

@@ -57,7 +57,7 @@ impl Producer for Api {
         let found = self.0.producers(&context, &after, limit).await.map_err(Failure::from)?;
         let ((sessions, more), applied_index) = found;
         let sessions = sessions.into_iter().map(session_out).collect();
-        self.long(v1::ListProducersResponse { sessions, more, applied_index })
+        self.long(&context, v1::ListProducersResponse { sessions, more, applied_index })
     }
 }
 

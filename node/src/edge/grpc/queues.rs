@@ -10,7 +10,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::queues_server::Queues;
 use tonic::{Request, Response, Status};
 
-use super::credentials::credentials;
+use super::credentials::{connection, credentials};
 use super::status::Failure;
 use super::{Api, convert, settings};
 use crate::service::queues::Peek;
@@ -21,12 +21,16 @@ impl Queues for Api {
     type ReadStream = Pin<Box<dyn Stream<Item = Result<v1::ReadResponse, Status>> + Send>>;
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let who = credentials(&request);
+        let (who, connection) = (credentials(&request), connection(&request));
         let v1::ReadRequest { namespace, queue, start, count, follow } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
+        let share = self.share(&context, connection.filter(|_| follow))?;
         let wanted = Wanted { queue, start: settings::start_in(start), count, follow };
         let pages = self.0.read(&context, wanted).await.map_err(Failure::from)?;
-        let parts = pages.map(|page| page.map(part_out).map_err(|e| Failure::from(e).into()));
+        let parts = pages.map(move |page| {
+            let _held = &share;
+            page.map(part_out).map_err(|e| Failure::from(e).into())
+        });
         Ok(Response::new(Box::pin(parts)))
     }
 
@@ -52,7 +56,7 @@ impl Queues for Api {
         let found = self.0.queues(&context, &after, limit).await.map_err(Failure::from)?;
         let ((queues, more), applied_index) = found;
         let queues = queues.into_iter().map(queue_out).collect();
-        self.long(v1::ListQueuesResponse { queues, more, applied_index })
+        self.long(&context, v1::ListQueuesResponse { queues, more, applied_index })
     }
 
     async fn show(
@@ -68,12 +72,10 @@ impl Queues for Api {
             true => self.0.check_queue(&context, &name).await.map_err(Failure::from)?,
             false => Default::default(),
         };
-        self.long(v1::ShowQueueResponse {
-            queue: Some(queue_out(queue)),
-            applied_index,
-            warnings,
-            forwarded_from,
-        })
+        self.long(
+            &context,
+            v1::ShowQueueResponse { queue: Some(queue_out(queue)), applied_index, warnings, forwarded_from },
+        )
     }
 
     async fn delete(
@@ -132,7 +134,7 @@ impl Queues for Api {
         let found = self.0.peek(&context, peek).await.map_err(Failure::from)?;
         let ((messages, next_position), applied_index) = found;
         let messages = messages.into_iter().map(peeked_out).collect::<Result<_, _>>()?;
-        self.long(v1::PeekResponse { messages, next_position, applied_index })
+        self.long(&context, v1::PeekResponse { messages, next_position, applied_index })
     }
 
     async fn stat(&self, request: Request<v1::StatRequest>) -> Result<Response<v1::StatResponse>, Status> {
@@ -151,7 +153,7 @@ impl Queues for Api {
         let found = self.0.trace(&context, &queue, position, from).await.map_err(Failure::from)?;
         let (Trace { events, next }, applied_index) = found;
         let events = events.into_iter().map(event_out).collect();
-        self.long(v1::TraceResponse { events, next, applied_index })
+        self.long(&context, v1::TraceResponse { events, next, applied_index })
     }
 }
 

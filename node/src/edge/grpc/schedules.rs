@@ -43,7 +43,7 @@ impl Schedules for Api {
         let context = self.admit(&who, namespace).await?;
         let (found, more) = self.0.schedules(&context, &after).await.map_err(Failure::from)?;
         let schedules = found.into_iter().map(schedule_out).collect();
-        self.long(v1::ListSchedulesResponse { schedules, more })
+        self.long(&context, v1::ListSchedulesResponse { schedules, more })
     }
 }
 

@@ -39,7 +39,7 @@ impl Subscriptions for Api {
         let context = self.admit(&who, namespace).await?;
         let (subs, applied_index) = self.0.subs(&context, &queue).await.map_err(Failure::from)?;
         let subscriptions = subs.into_iter().map(sub_out).collect();
-        self.long(v1::ListSubscriptionsResponse { subscriptions, applied_index })
+        self.long(&context, v1::ListSubscriptionsResponse { subscriptions, applied_index })
     }
 
     async fn update(
@@ -98,7 +98,7 @@ impl Subscriptions for Api {
         let found = self.0.explain(&context, &queue, &subscription).await.map_err(Failure::from)?;
         let (obstacles, applied_index) = found;
         let obstacles = obstacles.into_iter().map(obstacle_out).collect();
-        self.long(v1::ExplainResponse { obstacles, applied_index })
+        self.long(&context, v1::ExplainResponse { obstacles, applied_index })
     }
 
     async fn consumers(
@@ -111,7 +111,7 @@ impl Subscriptions for Api {
         let found = self.0.consumers(&context, &queue, &subscription).await.map_err(Failure::from)?;
         let (consumers, applied_index) = found;
         let consumers = consumers.into_iter().map(consumer_out).collect();
-        self.long(v1::ConsumersResponse { consumers, applied_index })
+        self.long(&context, v1::ConsumersResponse { consumers, applied_index })
     }
 
     async fn unpark(

@@ -1,7 +1,7 @@
 //! gRPC handler for the `Topology` service.
 
 use quorate_machine::command::{
-    Binding, DeadLetter, DeclareQueue, Exchange, HeaderRule, Label, QueueOptions, RemoveQueue,
+    Binding, DeadLetter, DeclareQueue, Exchange, HeaderRule, Label, QueueOptions, ReadyLimit, RemoveQueue,
 };
 use quorate_machine::read::Bindings;
 use quorate_proto::v1;
@@ -20,12 +20,13 @@ type Answer<T> = Result<Response<T>, Status>;
 impl Topology for Api {
     async fn declare_queue(&self, request: Request<v1::DeclareQueueRequest>) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::DeclareQueueRequest { queue, options } = request.into_inner();
+        let v1::DeclareQueueRequest { queue, options, replace } = request.into_inner();
         let context =
             self.admit(&who, queue.as_ref().map(|queue| queue.namespace.clone()).unwrap_or_default()).await?;
         let command = DeclareQueue {
             create: create_in(queue.unwrap_or_default())?,
             options: options_in(options.unwrap_or_default()),
+            replace,
         };
         changed(self.0.declare_queue(&context, command).await)
     }
@@ -59,12 +60,12 @@ impl Topology for Api {
         request: Request<v1::DeclareExchangeRequest>,
     ) -> Answer<v1::TopologyChanged> {
         let who = credentials(&request);
-        let v1::DeclareExchangeRequest { namespace, exchange } = request.into_inner();
+        let v1::DeclareExchangeRequest { namespace, exchange, replace } = request.into_inner();
         let context = self.admit(&who, namespace).await?;
-        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels } =
+        let v1::Exchange { name, kind, auto_delete, internal, alternate, labels, delays } =
             exchange.unwrap_or_default();
-        let exchange = Exchange { kind, auto_delete, internal, alternate, labels: labels_in(labels) };
-        changed(self.0.declare_exchange(&context, name, exchange).await)
+        let exchange = Exchange { kind, auto_delete, internal, alternate, labels: labels_in(labels), delays };
+        changed(self.0.declare_exchange(&context, name, exchange, replace).await)
     }
 
     async fn list_exchanges(
@@ -79,10 +80,10 @@ impl Topology for Api {
             None => self.0.exchanges(&context, after).await,
         };
         let (found, more) = found.map_err(Failure::from)?;
-        self.long(v1::ListExchangesResponse {
-            exchanges: found.into_iter().map(exchange_out).collect(),
-            more,
-        })
+        self.long(
+            &context,
+            v1::ListExchangesResponse { exchanges: found.into_iter().map(exchange_out).collect(), more },
+        )
     }
 
     async fn remove_exchange(
@@ -107,12 +108,17 @@ impl Topology for Api {
         request: Request<v1::ListBindingsRequest>,
     ) -> Answer<v1::ListBindingsResponse> {
         let who = credentials(&request);
-        let v1::ListBindingsRequest { namespace, name, to_queue, cursor } = request.into_inner();
+        let v1::ListBindingsRequest { namespace, name, to_queue, cursor, only_stopped } =
+            request.into_inner();
         let context = self.admit(&who, namespace).await?;
         let which = if to_queue { Bindings::ToQueue(&name) } else { Bindings::From(&name) };
-        let (found, cursor) = self.0.bindings(&context, which, &cursor).await.map_err(Failure::from)?;
+        let page = match only_stopped {
+            true => self.0.stopped_bindings(&context, which, &cursor).await,
+            false => self.0.bindings(&context, which, &cursor).await,
+        };
+        let (found, cursor) = page.map_err(Failure::from)?;
         let bindings = found.into_iter().map(binding_out).collect();
-        self.long(v1::ListBindingsResponse { bindings, cursor: cursor.into() })
+        self.long(&context, v1::ListBindingsResponse { bindings, cursor: cursor.into(), only_stopped })
     }
 }
 
@@ -122,8 +128,8 @@ fn changed(result: Result<(), CommandError>) -> Answer<v1::TopologyChanged> {
 }
 
 fn exchange_out((name, exchange): (String, Exchange)) -> v1::Exchange {
-    let Exchange { kind, auto_delete, internal, alternate, labels } = exchange;
-    v1::Exchange { name, kind, auto_delete, internal, alternate, labels: labels_out(labels) }
+    let Exchange { kind, auto_delete, internal, alternate, labels, delays } = exchange;
+    v1::Exchange { name, kind, auto_delete, internal, alternate, labels: labels_out(labels), delays }
 }
 
 fn labels_in(labels: Vec<v1::Label>) -> Vec<Label> {
@@ -135,13 +141,35 @@ fn options_in(options: v1::QueueOptions) -> QueueOptions {
     let labels = labels_in(options.labels);
     let dead_letter =
         options.dead_letter.map(|to| DeadLetter { exchange: to.exchange, routing_key: to.routing_key });
-    QueueOptions { labels, auto_delete, expires_ms, max_priority, key_header, dead_letter, id_header }
+    let ready_limit =
+        options.ready_limit.map(|it| ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
+    let (single_active, normal_priority) = (options.single_active, options.normal_priority);
+    QueueOptions {
+        labels,
+        auto_delete,
+        expires_ms,
+        max_priority,
+        key_header,
+        dead_letter,
+        id_header,
+        ready_limit,
+        single_active,
+        normal_priority,
+    }
 }
 
 fn binding_in(binding: v1::Binding) -> Binding {
-    let v1::Binding { source, target, to_exchange, key, headers, match_any } = binding;
+    let v1::Binding { source, target, to_exchange, key, headers, match_any, labels } = binding;
     let headers = headers.into_iter().map(|v1::HeaderRule { name, value }| HeaderRule { name, value });
-    Binding { source, target, to_exchange, key, headers: headers.collect(), match_any }
+    Binding {
+        source,
+        target,
+        to_exchange,
+        key,
+        headers: headers.collect(),
+        match_any,
+        labels: labels_in(labels),
+    }
 }
 
 fn labels_out(labels: Vec<Label>) -> Vec<v1::Label> {
@@ -153,11 +181,34 @@ fn options_out(options: QueueOptions) -> v1::QueueOptions {
     let labels = labels_out(options.labels);
     let dead_letter =
         options.dead_letter.map(|to| v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key });
-    v1::QueueOptions { labels, auto_delete, expires_ms, max_priority, key_header, dead_letter, id_header }
+    let ready_limit = options
+        .ready_limit
+        .map(|it| v1::ReadyLimit { zero_length: it.zero_length, zero_bytes: it.zero_bytes });
+    let (single_active, normal_priority) = (options.single_active, options.normal_priority);
+    v1::QueueOptions {
+        labels,
+        auto_delete,
+        expires_ms,
+        max_priority,
+        key_header,
+        dead_letter,
+        id_header,
+        ready_limit,
+        single_active,
+        normal_priority,
+    }
 }
 
 fn binding_out(binding: Binding) -> v1::Binding {
-    let Binding { source, target, to_exchange, key, headers, match_any } = binding;
+    let Binding { source, target, to_exchange, key, headers, match_any, labels } = binding;
     let headers = headers.into_iter().map(|HeaderRule { name, value }| v1::HeaderRule { name, value });
-    v1::Binding { source, target, to_exchange, key, headers: headers.collect(), match_any }
+    v1::Binding {
+        source,
+        target,
+        to_exchange,
+        key,
+        headers: headers.collect(),
+        match_any,
+        labels: labels_out(labels),
+    }
 }

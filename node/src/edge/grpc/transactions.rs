@@ -140,7 +140,7 @@ fn put_in(put: v1::Put) -> Put {
 }
 
 fn transacted_out(done: Transacted) -> v1::TransactResponse {
-    let Transacted { published, versions, duplicate, unroutable, rejected } = done;
+    let Transacted { published, versions, duplicate, unroutable, rejected, fan_out: _ } = done;
     let placed = |placed: Placed| v1::Placed {
         queue: placed.queue,
         positions: convert::positions_out(placed.positions),

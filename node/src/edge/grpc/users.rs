@@ -63,7 +63,7 @@ impl Users for Api {
         let v1::ListUsersRequest { after, limit } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
         let (users, more) = self.0.users(&context, &after, limit).await.map_err(Failure::from)?;
-        self.long(v1::ListUsersResponse { users: users.into_iter().map(user_out).collect(), more })
+        self.long(&context, v1::ListUsersResponse { users: users.into_iter().map(user_out).collect(), more })
     }
 
     async fn create_token(

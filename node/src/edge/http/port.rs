@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Request, Response};
-use tokio::sync::OwnedSemaphorePermit;
 
 pub use crate::edge::credentials::read as read_credentials;
 use crate::edge::forward::Forwarder;
@@ -82,7 +81,7 @@ impl Port {
     }
 
     /// Reserves memory for a request body. `None` if none became free in time.
-    pub async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.half_read.reserve(bytes).await
+    pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<quorate_budget::Permit> {
+        self.half_read.reserve(owner, bytes).await
     }
 }

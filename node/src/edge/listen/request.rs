@@ -6,7 +6,11 @@
 //! waiting. A started message must complete by a deadline, and a call's first message must start by one. This
 //! bounds memory use and prevents a stalled sender from blocking others indefinitely. Small messages have a
 //! separate budget, so large publishes do not block acks and reads.
+//!
+//! An HTTP request uses its namespace's share of the budget. The namespace of an incomplete gRPC message is
+//! unknown, so those share by credentials and order of magnitude.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,10 +20,9 @@ use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
+use quorate_budget::{Budget, Permit};
 use quorate_simpoint::{Bug, planted};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
-use tokio_util::sync::PollSemaphore;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -42,8 +45,8 @@ const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// What half-sent short messages hold together, in bytes.
 const SHORT_BUDGET_BYTES: usize = 32 * 1024 * 1024;
-/// Budgets are counted in units of so many bytes.
-const UNIT_BYTES: usize = 1024;
+/// A shorter message counts as this long.
+const LEAST_BYTES: usize = 1024;
 /// Of a message: whether it is compressed, and its length.
 const HEADER_BYTES: usize = 5;
 
@@ -55,8 +58,8 @@ pub struct HalfRead(Arc<Budgets>);
 type Told = dyn Fn(&Response<Body>) + Send + Sync;
 
 struct Budgets {
-    short: Arc<Semaphore>,
-    long: Arc<Semaphore>,
+    short: Budget,
+    long: Budget,
     message_bytes_max: usize,
     send_budget: SendBudget,
     told: Arc<Told>,
@@ -71,32 +74,27 @@ impl HalfRead {
         send_budget: SendBudget,
         told: impl Fn(&Response<Body>) + Send + Sync + 'static,
     ) -> Self {
-        let semaphore = |bytes: usize| Arc::new(Semaphore::new(units(bytes) as usize));
         // One message must always fit, or it would wait for ever.
-        let long = semaphore(bytes_max.max(message_bytes_max));
-        let (short, told) = (semaphore(SHORT_BUDGET_BYTES), Arc::new(told));
+        let long = Budget::new(bytes_max.max(message_bytes_max));
+        let (short, told) = (Budget::new(SHORT_BUDGET_BYTES), Arc::new(told));
         Self(Arc::new(Budgets { short, long, message_bytes_max, send_budget, told }))
     }
 
     /// Reserves memory for a request that is read whole. `None` if none became free in time.
-    pub async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<Permit> {
         let bytes = bytes.min(self.0.message_bytes_max);
-        let permit = Arc::clone(self.of(bytes)?).acquire_many_owned(units(bytes));
-        tokio::time::timeout(BUDGET_TIMEOUT, permit).await.ok()?.ok()
+        let share = self.of(bytes)?.share(owner);
+        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(LEAST_BYTES))).await.ok()
     }
 
     /// The budget that a message of this length is held against.
-    fn of(&self, bytes: usize) -> Option<&Arc<Semaphore>> {
+    fn of(&self, bytes: usize) -> Option<&Budget> {
         match bytes {
             0..=SHORT_BYTES_MAX if !planted(Bug::RequestBudgetShared) => Some(&self.0.short),
             bytes if bytes <= self.0.message_bytes_max => Some(&self.0.long),
             _ => None,
         }
     }
-}
-
-fn units(bytes: usize) -> u32 {
-    u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX)
 }
 
 impl<S> tower::Layer<S> for HalfRead {
@@ -132,8 +130,10 @@ where
         let slot = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.slot));
         let call = slot.as_ref().map(Slot::call);
         let budgets = self.budgets.clone();
-        let answer =
-            self.inner.call(request.map(|body| Body::new(Gathered::new(body, budgets.clone(), slot))));
+        let credentials = request.headers().get(http::header::AUTHORIZATION).cloned();
+        let gathered =
+            |body| Body::new(Gathered { credentials, ..Gathered::new(body, budgets.clone(), slot) });
+        let answer = self.inner.call(request.map(gathered));
         Box::pin(async move {
             let answer = answer.await?;
             (budgets.0.told)(&answer);
@@ -147,9 +147,10 @@ struct Gathered {
     body: Body,
     budgets: HalfRead,
     slot: Option<Arc<Slot>>,
+    credentials: Option<http::HeaderValue>,
     message: Message,
     /// What the message that is being gathered holds.
-    held: Option<OwnedSemaphorePermit>,
+    held: Option<Permit>,
     /// Data that is not handed on before its message has its budget.
     waiting: Option<Waiting>,
     deadline: Instant,
@@ -159,8 +160,7 @@ struct Gathered {
 /// See [`Gathered::waiting`].
 struct Waiting {
     data: Bytes,
-    budget: PollSemaphore,
-    units: u32,
+    permit: BoxFuture<'static, Permit>,
     /// That it may wait; of a connection that has no slot any number may.
     _wait: Option<Wait>,
 }
@@ -224,6 +224,7 @@ impl Gathered {
             body,
             budgets,
             slot,
+            credentials: None,
             message: Message::default(),
             held: None,
             waiting: None,
@@ -248,18 +249,20 @@ impl Gathered {
         let length = self.message.length;
         self.deadline += Duration::from_secs((length / BYTES_PER_SECOND_MIN) as u64);
         let Some(budget) = self.budgets.of(length) else { return Some(data) };
-        match Arc::clone(budget).try_acquire_many_owned(units(length)) {
-            Ok(held) => {
+        let (mut sender, counted) = (DefaultHasher::new(), length.max(LEAST_BYTES));
+        self.credentials.hash(&mut sender);
+        let share = budget.share(format!("{} {:x}", counted.ilog(8), sender.finish()));
+        match share.try_acquire(counted) {
+            Some(held) => {
                 self.held = Some(held);
                 Some(data)
             }
-            Err(_) => {
+            None => {
                 let wait = self.slot.as_ref().map(Slot::wait);
                 let is_refused = matches!(wait, Some(None));
                 self.waiting = Some(Waiting {
                     data: data.split_off(begins),
-                    budget: PollSemaphore::new(Arc::clone(budget)),
-                    units: units(length),
+                    permit: Box::pin(async move { share.acquire(counted).await }),
                     _wait: wait.flatten(),
                 });
                 self.deadline = Instant::now() + if is_refused { Duration::ZERO } else { BUDGET_TIMEOUT };
@@ -270,9 +273,9 @@ impl Gathered {
 
     /// Data that waits for its budget.
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let Some(Waiting { budget, units, .. }) = &mut self.waiting else { return Poll::Ready(None) };
-        let Poll::Ready(held) = budget.poll_acquire_many(cx, *units) else { return Poll::Pending };
-        self.held = held;
+        let Some(Waiting { permit, .. }) = &mut self.waiting else { return Poll::Ready(None) };
+        let Poll::Ready(held) = permit.as_mut().poll(cx) else { return Poll::Pending };
+        self.held = Some(held);
         let seconds = (self.message.length / BYTES_PER_SECOND_MIN) as u64;
         self.deadline = Instant::now() + MESSAGE_TIMEOUT + Duration::from_secs(seconds);
         Poll::Ready(self.waiting.take().map(|waiting| waiting.data))

@@ -30,7 +30,7 @@ fn on_connection(pieces: Vec<Vec<u8>>, budgets: &HalfRead, slot: Option<Arc<Slot
 }
 
 fn budgets() -> HalfRead {
-    HalfRead::new(2 * LONG, LONG + 1024, SendBudget::default(), |_| {})
+    HalfRead::new(3 * LONG, LONG + 1024, SendBudget::default(), |_| {})
 }
 
 async fn next(body: &mut Gathered) -> Result<usize, Status> {
@@ -59,7 +59,7 @@ async fn refused(body: &mut Gathered) -> (Duration, String) {
 }
 
 fn free_bytes(budgets: &HalfRead) -> usize {
-    budgets.0.long.available_permits() * UNIT_BYTES
+    3 * LONG - budgets.0.long.used()
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,6 +100,11 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     assert_eq!(now(&mut third).await, [15], "the complete one goes on");
     let mut short = gathered(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
     assert_eq!(now(&mut short).await, [99]);
+    let mut smaller = gathered(vec![message(LONG / 16)[..99].to_vec()], &budgets);
+    let mut stranger = Gathered { credentials: "Bearer other".parse().ok(), ..gathered(half(), &budgets) };
+    assert_eq!(now(&mut smaller).await, [99]);
+    drop(smaller);
+    assert_eq!(now(&mut stranger).await, [99]);
     drop(others);
     assert_eq!(next(&mut third).await.expect("its turn has come"), 99);
 }

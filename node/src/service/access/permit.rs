@@ -5,6 +5,7 @@ use quorate_machine::command::{
     Access, Condition, DeclareQueue, Forward, Op, Permission, PublishTo, Require, Subject, Transact,
 };
 use quorate_machine::message::Message;
+use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
 
 use super::{Identified, Principal};
 
@@ -114,7 +115,7 @@ impl Principal {
             |source: &str, rules: &Forward| rules.queues().try_for_each(|to| pass(source, Some(to)));
         match op {
             Op::CreateQueue(one) => routes(&one.routes).and_then(|()| forward(&one.name, &one.forward)),
-            Op::DeclareQueue(DeclareQueue { create, options }) => {
+            Op::DeclareQueue(DeclareQueue { create, options, .. }) => {
                 routes(&create.routes).and_then(|()| forward(&create.name, &create.forward))?;
                 options.dead_letter.iter().try_for_each(|to| {
                     pass(
@@ -211,11 +212,28 @@ impl Identified {
             Need::Something => here.next().is_some(),
             Need::Admin => self.is_admin(),
             Need::Self_(name) => self.is_admin() || self.name == name && self.by == super::Proof::Password,
+            Need::To(Permission::Peek, Subject::Key(AMQP_POLICIES_KEY)) => here.next().is_some(),
+            Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => here.any(|grant| grant.gives(Permission::Admin)),
+            // Others may only reply, and ask whether the owner still waits.
+            Need::Any(queue) | Need::To(Permission::Publish, Subject::Queue(queue))
+                if self.is_foreign_reply_queue(queue) =>
+            {
+                here.any(|grant| grant.permits(namespace, Permission::Publish, Subject::Queue(queue)))
+            }
+            Need::To(_, Subject::Queue(queue)) if self.is_foreign_reply_queue(queue) => {
+                here.any(|grant| grant.gives(Permission::Admin))
+            }
             Need::Any(queue) => {
                 here.any(|grant| grant.gives(Permission::Admin) || grant.covers(Subject::Queue(queue)))
             }
             Need::To(permission, subject) => here.any(|grant| grant.permits(namespace, permission, subject)),
         }
+    }
+
+    fn is_foreign_reply_queue(&self, queue: &str) -> bool {
+        let suffix =
+            queue.strip_prefix(AMQP_REPLY_TO).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
+        suffix.is_some_and(|(_, owner)| owner != self.name)
     }
 
     fn is_admin(&self) -> bool {

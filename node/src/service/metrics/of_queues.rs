@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_machine::command::QueueSettings;
-use quorate_machine::read::{self, ReadError, Stat};
+use quorate_machine::read::{self, NamespaceInfo, ReadError, Stat};
 use tokio::time::Instant;
 
 use super::samples::Samples;
@@ -33,6 +33,7 @@ struct Found {
     /// The longest subscriptions.
     longest: Vec<Standing>,
     others: Others,
+    namespaces: Vec<NamespaceInfo>,
 }
 
 /// The subscriptions without series of their own.
@@ -79,6 +80,7 @@ impl Service {
                 found.consumers += namespace.consumers;
             }
             after = namespaces.last().map_or(after, |last| last.name.clone());
+            found.namespaces.extend(namespaces);
             if !more {
                 break;
             }
@@ -138,6 +140,20 @@ impl Found {
         ];
         let shard = FIRST.to_string();
         of_all.into_iter().for_each(|(metric, value)| samples.add(metric, &[&shard], value));
+        for one in &self.namespaces {
+            let resources = [
+                ("keys", one.keys, one.quotas.keys_max()),
+                ("kv_bytes", one.kv_bytes, one.quotas.kv_bytes_max()),
+                ("idempotency_keys", one.idempotency_keys, one.quotas.idempotency_keys_max()),
+                ("bytes", one.bytes, one.quotas.bytes),
+            ];
+            for (resource, used, limit) in
+                resources.into_iter().filter(|(_, used, limit)| used.min(limit) > &0)
+            {
+                samples.add(&m::NAMESPACE_USED, &[&shard, &one.name, resource], used);
+                samples.add(&m::NAMESPACE_LIMIT, &[&shard, &one.name, resource], limit);
+            }
+        }
         self.longest.iter().for_each(|standing| standing.tell(&mut samples));
         let queues = self.longest.iter().map(|standing| {
             let [shard, namespace, queue, _] = &standing.labels;

@@ -37,6 +37,7 @@ impl Metric {
 
 const OF_SHARD: &[&str] = &["shard"];
 const OF_MEMBER: &[&str] = &["shard", "member", "role"];
+const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource"];
 const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue"];
 const OF_SUBSCRIPTION: &[&str] = &["shard", "queue_namespace", "queue", "subscription"];
 
@@ -117,6 +118,8 @@ metrics! {
     OTHER_SUBSCRIPTIONS = "other_subscriptions", Gauge, "", OF_SHARD, "Subscriptions that have no series of their own because of --metrics-subscriptions-max. Leader only";
     OTHER_LENGTH = "other_length", Gauge, "", OF_SHARD, "Total backlog of the subscriptions that have no series of their own. Leader only";
     OTHER_PARKED = "other_parked", Gauge, "", OF_SHARD, "Total parked messages of the subscriptions that have no series of their own. Leader only";
+    NAMESPACE_USED = "namespace_used", Gauge, "", OF_QUOTA, "What a namespace uses of a limited resource: keys, kv_bytes, idempotency_keys or bytes; absent while 0. Leader only";
+    NAMESPACE_LIMIT = "namespace_limit", Gauge, "", OF_QUOTA, "The namespace's limit on that resource. Leader only";
     QUEUE_PUBLISHED = "queue_published", Counter, "", OF_QUEUE, "Messages ever published under this queue name";
     QUEUE_PENDING_COPIES = "queue_pending_copies", Gauge, "", OF_QUEUE, "Dead letters and forwarded copies that wait for their targets";
     QUEUE_LENGTH_MAX = "queue_length_max", Gauge, "", OF_QUEUE, "The queue's limit on messages per subscription; absent if unlimited";

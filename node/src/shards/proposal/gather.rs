@@ -20,14 +20,14 @@ pub type Permit = Option<Hold>;
 
 /// See [`Permit`].
 pub struct Hold {
-    _permit: OwnedSemaphorePermit,
+    _permit: quorate_budget::Permit,
     _besides: Option<OwnedSemaphorePermit>,
     _held: Holding,
 }
 
 impl Hold {
     /// So many bytes are held.
-    pub fn new(permit: OwnedSemaphorePermit, bytes: usize) -> Self {
+    pub fn new(permit: quorate_budget::Permit, bytes: usize) -> Self {
         Self { _permit: permit, _besides: None, _held: Holding::new(Component::Admitted, bytes) }
     }
 

@@ -94,10 +94,10 @@ impl Channel {
             let is_full = shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
             let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
-            let is_consuming = !self.consumers.is_empty();
+            let needs_tick = self.consumers.needs_tick(can_deliver);
             tokio::select! {
                 biased;
-                () = &mut tick, if is_consuming => {
+                () = &mut tick, if needs_tick => {
                     self.consumers.tick()?;
                     tick.set(tokio::time::sleep(self.consumers.tick_interval()));
                 }

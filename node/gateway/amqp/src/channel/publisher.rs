@@ -154,7 +154,7 @@ pub(super) async fn commit(
         let mut transaction = more(empty);
         for Outgoing { message, replies, .. } in batch {
             let (converted, content_type) = message
-                .convert(&shared.user, replies.as_deref())
+                .convert(&shared.user, replies.as_deref(), shared.vhost.is_current())
                 .map_err(|why| Failed { why, is_certain: true })?;
             transaction = transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
         }
@@ -180,10 +180,11 @@ pub(super) async fn commit(
 /// Returns the mandatory messages that reached no queue.
 pub(super) fn send_returns(channel: u16, shared: &Shared, batch: &[Outgoing], skipped: &Skipped) {
     let unroutable = skipped.unroutable.iter().filter_map(|at| Some(&batch.get(*at as usize)?.message));
-    for Published { method, properties, body } in unroutable.filter(|message| message.method.mandatory) {
+    for message in unroutable.filter(|message| message.method.mandatory) {
+        let Published { method, body, .. } = message;
         let (exchange, routing_key, reply_text) =
             (method.exchange.clone(), method.routing_key.clone(), "NO_ROUTE".into());
         let returned = method!(Basic, basic::Return { reply_code: 312, reply_text, exchange, routing_key });
-        shared.outbox.send_message(channel, &returned, properties, body);
+        shared.outbox.send_message(channel, &returned, &message.visible_properties(), body);
     }
 }

@@ -7,8 +7,8 @@ use amq_protocol::types::{FieldTable, ShortString};
 use quorate_client::{Binding, DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
 
 use super::{Answer, unexpected};
-use crate::declare::{ExchangeSpec, QueueSpec, binding};
-use crate::exception::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, Result};
+use crate::declare::{ExchangeSpec, QueueSpec, Vhost, binding};
+use crate::exception::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
 use crate::message::REPLY_TO;
 use crate::method;
@@ -21,12 +21,13 @@ pub(super) struct Topology {
 }
 
 fn to_exchange(
+    vhost: &Vhost,
     source: &ShortString,
     target: &ShortString,
     key: &ShortString,
     arguments: &FieldTable,
 ) -> Result<Binding> {
-    binding(source.as_str(), (target.as_str(), true), key.as_str(), &arguments.into())
+    binding(vhost, source.as_str(), (target.as_str(), true), key.as_str(), &arguments.into())
 }
 
 /// AMQP's message count: those that wait for a consumer.
@@ -86,12 +87,12 @@ impl Topology {
                 (nowait, method!(Exchange, exchange::DeleteOk {}))
             }
             Bind(exchange::Bind { destination, source, routing_key, nowait, arguments }) => {
-                let binding = to_exchange(&source, &destination, &routing_key, &arguments)?;
+                let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.bind(binding).await)?;
                 (nowait, method!(Exchange, exchange::BindOk {}))
             }
             Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments }) => {
-                let binding = to_exchange(&source, &destination, &routing_key, &arguments)?;
+                let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.unbind(binding).await)?;
                 (nowait, method!(Exchange, exchange::UnbindOk {}))
             }
@@ -172,7 +173,12 @@ impl Topology {
             kind: None,
             owner,
         };
-        let queue = spec.declare(&shared.vhost).await?;
+        let mut declared = spec.declare(&shared.vhost).await;
+        if declared.as_ref().is_err_and(|why| why.code == RESOURCE_LOCKED) {
+            shared.process.release(&shared.vhost, &spec.name).await;
+            declared = spec.declare(&shared.vhost).await;
+        }
+        let queue = declared?;
         if let Some(queue) = queue.as_ref().filter(|_| declare.exclusive) {
             shared
                 .exclusive
@@ -184,7 +190,9 @@ impl Topology {
 
     /// Creates a queue for direct reply-to, which ends with its consumer.
     pub(super) async fn declare_replies(&self) -> Result<String> {
-        let (name, mut options) = (self.shared.unique(&format!("{REPLY_TO}.")), QueueOptions::default());
+        // The cluster admits only the user at the end of the name as its consumer.
+        let name = format!("{}.{}", self.shared.unique(&format!("{REPLY_TO}.")), self.shared.user);
+        let mut options = QueueOptions::default();
         (options.auto_delete, options.expires) = (true, Some(EXCLUSIVE_EXPIRY));
         let vhost = &self.shared.vhost;
         vhost.check(vhost.client.topology().declare_queue(&name, NewQueue::default(), options).await)?;
@@ -207,7 +215,7 @@ impl Topology {
         let name = self.name(queue.as_str())?;
         self.find(name).await?;
         let key = if queue.is_empty() && key.is_empty() { name } else { key.as_str() };
-        binding(exchange.as_str(), (name, false), key, &arguments.into())
+        binding(&self.shared.vhost, exchange.as_str(), (name, false), key, &arguments.into())
     }
 
     /// Deleting what does not exist succeeds.

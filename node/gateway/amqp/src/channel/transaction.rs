@@ -37,7 +37,10 @@ impl Transaction {
                 BUFFERED_BYTES_MAX >> 20
             ))
         })?;
-        outgoing.ticket = None;
+        let memory = shared.memory.transactions.try_acquire(bytes);
+        let why =
+            || refused("the open transactions of this vhost use up its share of the node's memory".into());
+        (outgoing.message.memory, outgoing.ticket) = (Some(memory.ok_or_else(why)?), None);
         self.messages.push(outgoing);
         Ok(())
     }

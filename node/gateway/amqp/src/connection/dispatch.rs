@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
 use bytes::Bytes;
+use quorate_budget::Permit;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::reader::{End, Reader};
 use crate::channel::{Channel, Command, Request};
@@ -18,6 +21,7 @@ use crate::exception::{
 };
 use crate::limits::{
     BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
+    UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT,
 };
 use crate::login::{Credentials, Logins};
 use crate::message::Published;
@@ -34,6 +38,8 @@ pub(super) struct Dispatcher {
     inbox_bytes: Arc<Semaphore>,
     /// Announced by the messages that are arriving.
     partial_bytes: usize,
+    /// When they may be given up in favour of other connections.
+    partial_due: Instant,
     barrier: Barrier,
 }
 
@@ -57,7 +63,17 @@ impl Dispatcher {
     pub(super) fn new(shared: Arc<Shared>, credentials: Credentials, channel_max: u16) -> Self {
         let (channels, tasks, barrier) = Default::default();
         let inbox_bytes = Arc::new(Semaphore::new(INBOX_BYTES as usize));
-        Self { shared, credentials, channel_max, channels, tasks, inbox_bytes, partial_bytes: 0, barrier }
+        Self {
+            shared,
+            credentials,
+            channel_max,
+            channels,
+            tasks,
+            inbox_bytes,
+            partial_bytes: 0,
+            partial_due: Instant::now(),
+            barrier,
+        }
     }
 
     pub(super) async fn run(
@@ -66,7 +82,12 @@ impl Dispatcher {
         logins: &Logins,
     ) -> std::result::Result<Infallible, End> {
         loop {
-            match reader.next().await? {
+            let next = tokio::select! {
+                biased;
+                next = reader.next() => next?,
+                end = self.overdue() => return Err(end),
+            };
+            match next {
                 (0, Frame::Method(AMQPClass::Connection(method), _)) => {
                     Box::pin(self.of_connection(method, logins)).await?
                 }
@@ -75,12 +96,46 @@ impl Dispatcher {
                     self.open(id).map_err(|why| why.during((20, 10)))?
                 }
                 (id, frame) => {
-                    if let Some((request, bytes)) = self.assemble(id, frame)? {
+                    let memory = self.reserve(&frame).await?;
+                    if let Some((request, bytes)) = self.assemble(id, frame, memory)? {
                         self.hand_over(id, request, bytes).await?;
                     }
                 }
             }
         }
+    }
+
+    /// Waits for the memory that a content header announces. Nothing is read meanwhile.
+    async fn reserve(&mut self, frame: &Frame) -> std::result::Result<Option<Permit>, End> {
+        let bytes = match frame {
+            Frame::Header(size, properties) if *size <= BODY_BYTES_MAX as u64 => {
+                *size as usize + properties.len() + REQUEST_OVERHEAD_BYTES
+            }
+            _ => return Ok(None),
+        };
+        let permit = tokio::select! {
+            biased;
+            permit = self.shared.memory.publishes(bytes).acquire(bytes) => permit,
+            () = self.shared.outbox.stuck() => return Err(End::Lost),
+            // Connections that each hold a part of the budget could wait for each other.
+            end = self.overdue() => return Err(end),
+        };
+        if self.partial_bytes == 0 {
+            self.partial_due = Instant::now() + UPLOAD_TIMEOUT;
+        }
+        Ok(Some(permit))
+    }
+
+    /// Returns when a partly sent message is late, and other publishers wait for memory.
+    async fn overdue(&self) -> End {
+        if self.partial_bytes == 0 {
+            return std::future::pending().await;
+        }
+        sleep_until(self.partial_due).await;
+        while !self.shared.memory.do_publishers_wait() {
+            sleep(UPLOAD_TIMEOUT).await;
+        }
+        RESOURCE_ERROR.with("a message is incomplete, and other publishers wait for memory").into()
     }
 
     /// Waits for the channels to process their requests and to requeue what is unacknowledged.
@@ -133,7 +188,12 @@ impl Dispatcher {
     }
 
     /// A request and its size, if the frame completes one. Bytes are copied, so that they pin no read buffer.
-    fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
+    fn assemble(
+        &mut self,
+        id: u16,
+        frame: Frame,
+        memory: Option<Permit>,
+    ) -> Result<Option<(Request, usize)>> {
         let Some(open) = self.channels.get_mut(&id) else {
             let why = CHANNEL_ERROR.with("expected 'channel.open'");
             return match frame {
@@ -177,13 +237,18 @@ impl Dispatcher {
                     return Err(RESOURCE_ERROR
                         .with(format!("partly sent messages exceed {BUFFERED_BYTES_MAX} bytes")));
                 }
-                let message =
-                    Published { method, properties: Bytes::copy_from_slice(&properties), body: Bytes::new() };
+                let message = Published {
+                    method,
+                    properties: Bytes::copy_from_slice(&properties),
+                    body: Bytes::new(),
+                    memory,
+                };
                 (message, Vec::with_capacity(size as usize), size as usize)
             }
             (Expects::Body(message, mut body, size), Frame::Body(part))
                 if body.len() + part.len() <= size =>
             {
+                self.partial_due += Duration::from_secs(part.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
                 body.extend_from_slice(&part);
                 (message, body, size)
             }
@@ -196,9 +261,16 @@ impl Dispatcher {
             open.expects = Expects::Body(message, body, size);
             return Ok(None);
         }
-        self.partial_bytes -= size + message.properties.len();
-        let bytes = message.bytes() + size;
-        Ok(Some((Request::Publish(Published { body: body.into(), ..message }, self.barrier.ticket()), bytes)))
+        Ok(Some(self.completed(Published { body: body.into(), ..message })))
+    }
+
+    fn completed(&mut self, message: Published) -> (Request, usize) {
+        self.partial_bytes -= message.body.len() + message.properties.len();
+        if self.partial_bytes > 0 {
+            self.partial_due = self.partial_due.max(Instant::now() + UPLOAD_TIMEOUT);
+        }
+        let bytes = message.bytes();
+        (Request::Publish(message, self.barrier.ticket()), bytes)
     }
 
     async fn hand_over(&mut self, id: u16, request: Request, bytes: usize) -> std::result::Result<(), End> {

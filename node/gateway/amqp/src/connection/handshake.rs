@@ -6,24 +6,26 @@ use std::time::Duration;
 use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::connection::{AMQPMethod, TuneOk};
 use amq_protocol::types::AMQPValue;
-use quorate_client::{Client, Random, Reason};
+use quorate_client::{Occupation, Random, Reason};
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{End, Reader};
+use super::supervise;
 use crate::declare::{Policies, Vhost, namespace_of};
 use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
 use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
 use crate::login::{Credentials, Logins, refused};
 use crate::method;
-use crate::shared::{Outbox, Shared};
+use crate::shared::{Budgets, Outbox, Process, Shared};
 use crate::wire::frame::Frame;
 use crate::wire::table::{self, string};
 
-const CAPABILITIES: [&str; 8] = [
+const CAPABILITIES: [&str; 9] = [
     "authentication_failure_close",
     "basic.nack",
     "connection.blocked",
     "consumer_cancel_notify",
+    "consumer_priorities",
     "direct_reply_to",
     "exchange_exchange_bindings",
     "per_consumer_qos",
@@ -36,6 +38,8 @@ const GUEST: &str = "guest";
 pub(crate) struct Host {
     pub(crate) logins: Logins,
     pub(crate) policies: Arc<Policies>,
+    pub(crate) process: Arc<Process>,
+    pub(crate) budgets: Budgets,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) stopping: CancellationToken,
 }
@@ -44,6 +48,7 @@ pub(super) struct Opened {
     pub(super) shared: Shared,
     pub(super) credentials: Credentials,
     pub(super) channel_max: u16,
+    pub(super) occupation: Option<Occupation>,
 }
 
 pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>) -> Result<Opened, End> {
@@ -64,20 +69,19 @@ pub(super) async fn open(host: &Host, reader: &mut Reader, outbox: &Arc<Outbox>)
     let channel_max = tune(&tuned, outbox).map_err(|why| why.during((10, 31)))?;
 
     let Some(AMQPMethod::Open(open)) = next(reader).await? else { return Err(expected("open")) };
-    let name = String::from(open.virtual_host);
-    let client = enter(client, &name, &user).await.map_err(|why| why.during((10, 40)))?;
-    let publisher = host.logins.publisher(&credentials, namespace_of(&name))?;
+    let vhost = Vhost::new(open.virtual_host.into(), &client, Arc::clone(&host.policies));
+    let occupation = enter(&vhost, &user).await.map_err(|why| why.during((10, 40)))?;
+    let publisher = host.logins.publisher(&credentials, namespace_of(&vhost.name))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
-    let vhost = Vhost { name, client, policies: Arc::clone(&host.policies) };
     let shared = Shared::new(
         user,
         vhost,
         publisher,
         started.client_properties,
         Arc::clone(outbox),
-        Arc::clone(&host.random),
+        (&host.process, &host.budgets, &host.random),
     );
-    Ok(Opened { shared, credentials, channel_max })
+    Ok(Opened { shared, credentials, channel_max, occupation })
 }
 
 async fn next(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
@@ -91,7 +95,8 @@ fn start() -> AMQPClass {
     let capabilities = table::of(CAPABILITIES.map(|name| (name, AMQPValue::Boolean(true))));
     let server_properties = table::of([
         ("product", string("Quorate")),
-        ("version", string(env!("CARGO_PKG_VERSION"))),
+        ("version", string(quorate_terms::routing::RABBITMQ_VERSION)),
+        ("quorate_version", string(env!("CARGO_PKG_VERSION"))),
         ("platform", string("Rust")),
         ("cluster_name", string("quorate")),
         ("copyright", string("The Quorate authors")),
@@ -126,10 +131,11 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     }
 }
 
-async fn enter(client: Client, vhost: &str, user: &str) -> Result<Client, Exception> {
-    let namespace = namespace_of(vhost);
-    let client = client.in_namespace(namespace);
-    let Err(error) = client.namespaces().show(namespace).await else { return Ok(client) };
+async fn enter(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exception> {
+    let vhost = &place.name;
+    let Err(error) = place.client.namespaces().show(namespace_of(vhost)).await else {
+        return Ok(futures::try_join!(supervise::admit(place), place.refresh_format())?.0);
+    };
     Err(match error.reason() {
         Some(Reason::UnknownNamespace | Reason::Invalid) => {
             NOT_ALLOWED.with(format!("vhost {vhost} not found"))

@@ -4,6 +4,7 @@ mod dispatch;
 mod exclusive;
 mod handshake;
 mod reader;
+mod supervise;
 
 use std::sync::Arc;
 
@@ -59,6 +60,8 @@ async fn run(host: &Host, reader: &mut Reader, opened: handshake::Opened) -> End
         () = shared.closing.cancelled() => End::Lost,
         () = host.stopping.cancelled() => CONNECTION_FORCED.with("the node is shutting down").into(),
         () = exclusive::renew(&shared) => End::Lost,
+        why = Box::pin(supervise::revoked(&shared.vhost, opened.occupation)) => why.into(),
+        why = supervise::stalled(&shared) => why.into(),
         Err(end) = dispatcher.run(reader, &host.logins) => end,
     };
     // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::time::Duration;
 
 use amq_protocol::types::{AMQPValue, FieldTable};
+use quorate_terms::limits::TTL_MS_MAX;
 use serde_json::{Map, Value};
 
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 use crate::wire::table;
 
 /// A void value is `None`.
-#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
 #[serde(try_from = "Value")]
 pub(crate) struct Arguments(pub(super) BTreeMap<String, Option<String>>);
 
@@ -71,9 +73,9 @@ impl Argument<'_> {
             .with(format!("invalid arg '{}': expected {expected}, got '{}'", self.name, self.value))
     }
 
-    /// Names without `x-` are the application's own.
+    /// As in RabbitMQ, other names are the application's own.
     pub(crate) fn unknown(self) -> Result {
-        match self.name.starts_with("x-") {
+        match self.name.starts_with("x-quorate-") {
             true => Err(PRECONDITION_FAILED.with(format!("unsupported arg '{}'", self.name))),
             false => Ok(()),
         }
@@ -82,6 +84,10 @@ impl Argument<'_> {
     pub(crate) fn number<T: FromStr + PartialOrd + std::fmt::Display>(self, least: T, most: T) -> Result<T> {
         let number = self.value.parse().ok().filter(|number| (&least..=&most).contains(&number));
         number.ok_or_else(|| self.invalid(&format!("an integer from {least} to {most}")))
+    }
+
+    pub(crate) fn millis(self, least: u64) -> Result<Duration> {
+        Ok(Duration::from_millis(self.number(least, TTL_MS_MAX)?.max(1)))
     }
 
     pub(crate) fn one_of<T: Copy>(self, choices: &[(&str, T)]) -> Result<T> {

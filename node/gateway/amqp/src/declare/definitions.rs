@@ -1,6 +1,6 @@
 //! Reads and imports RabbitMQ's `definitions.json`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_client::{Client, Quotas, Reason};
@@ -9,9 +9,10 @@ use serde::Deserialize;
 use super::arguments::Arguments;
 use super::exchange::{ExchangeSpec, binding};
 use super::policy::{Policies, Policy};
-use super::queue::{QueueSpec, settings};
+use super::queue::QueueSpec;
+use super::reconcile;
 use super::vhost::{Vhost, namespace_of};
-use crate::exception::Exception;
+use crate::exception::{ACCESS_REFUSED, Exception};
 
 /// What `rabbitmqctl export_definitions` writes.
 #[derive(Default, Deserialize)]
@@ -58,8 +59,9 @@ enum Destination {
 }
 
 impl BindingSpec {
-    fn resolve(&self) -> Result<quorate_client::Binding, Exception> {
+    fn resolve(&self, vhost: &Vhost) -> Result<quorate_client::Binding, Exception> {
         binding(
+            vhost,
             &self.source,
             (&self.destination, self.destination_type == Destination::Exchange),
             &self.routing_key,
@@ -85,18 +87,17 @@ impl Definitions {
     /// # Errors
     /// The first policy that cannot be applied, and why.
     pub fn policies(&self) -> Result<Policies, String> {
-        for policy in &self.policies {
-            // A queue may bring the exchange for a policy's dead-letter routing key.
-            let arguments = policy.arguments(false);
-            let checked = settings(arguments.iter().filter(|one| one.name != "x-dead-letter-routing-key"));
-            checked.map_err(|why| format!("policy {:?}: {why}", policy.name))?;
-        }
-        Policies::new(self.policies.clone())
+        Policies::checked(&self.policies)
     }
 
     /// How many exchanges, queues and bindings there are.
     pub fn counts(&self) -> [usize; 3] {
         [self.exchanges.len(), self.queues.len(), self.bindings.len()]
+    }
+
+    /// How many policies there are.
+    pub fn policy_count(&self) -> usize {
+        self.policies.len()
     }
 
     /// What an import leaves to the operator.
@@ -118,66 +119,107 @@ impl Definitions {
                     names(&self.parameters)
                 ),
             ),
-            (
-                self.policies.len(),
-                "policies apply to what is imported; for later declarations, pass this file to --amqp-policy"
-                    .into(),
-            ),
         ];
-        all.into_iter().filter(|(count, _)| *count > 0).map(|(_, warning)| warning).collect()
+        let ignored = self.policies.iter().filter(|policy| policy.has_unsupported_keys());
+        let ignored =
+            ignored.map(|it| format!("policy {:?}: federation and stream settings have no effect", it.name));
+        all.into_iter().filter(|(count, _)| *count > 0).map(|(_, warning)| warning).chain(ignored).collect()
     }
 
-    /// Checks every declaration, then creates what is missing, unless it `is_dry_run`. It can be repeated.
+    /// Checks every declaration. Unless it `is_dry_run`, it then stores the policies, creates what is
+    /// missing, and applies the policies to what exists. It can be repeated. Returns further warnings.
     ///
     /// # Errors
     /// All declarations that are not supported, or the first that the cluster refuses.
-    pub async fn import(&self, client: &Client, is_dry_run: bool) -> Result<(), Vec<String>> {
+    pub async fn import(&self, client: &Client, is_dry_run: bool) -> Result<Vec<String>, Vec<String>> {
         let mut problems = Vec::new();
         let policies = Arc::new(self.policies().map_err(|why| problems.push(why)).unwrap_or_default());
-        let vhost = |name: &Option<String>| {
-            let name = name.clone().unwrap_or_else(|| client.namespace());
-            Vhost { client: client.in_namespace(namespace_of(&name)), name, policies: Arc::clone(&policies) }
-        };
-        let of = |kind, name: &str, at, why: Exception| format!("{}: {why}", vhost(at).describe(kind, name));
-        let mut vhosts: BTreeSet<_> = self.vhosts.iter().map(|one| &one.name).collect();
-        // RabbitMQ's own exchanges are in some exports.
-        let exchanges = || {
-            self.exchanges
-                .iter()
-                .filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
-        };
-        for In { vhost: at, spec } in exchanges() {
-            problems.extend(spec.resolve(&vhost(at)).err().map(|why| of("exchange", &spec.name, at, why)));
-            vhosts.extend(at);
+        let places = self.exchanges().map(|one| &one.vhost).chain(self.queues.iter().map(|one| &one.vhost));
+        let places = places.chain(self.bindings.iter().map(|one| &one.vhost));
+        let places = places.chain(self.policies.iter().map(|one| &one.vhost)).cloned();
+        let places: BTreeSet<_> =
+            places.chain(self.vhosts.iter().map(|one| Some(one.name.clone()))).collect();
+        let mut vhosts = BTreeMap::new();
+        for place in &places {
+            let vhost = Vhost::new(
+                place.clone().unwrap_or_else(|| client.namespace()),
+                client,
+                Arc::clone(&policies),
+            );
+            // A dry run works without a cluster.
+            match is_dry_run {
+                true => vhost.assume_current(),
+                false => vhost.refresh_format().await.map_err(|why| vec![why.to_string()])?,
+            }
+            vhosts.insert(place, vhost);
+        }
+        let of =
+            |kind, name: &str, at, why: Exception| format!("{}: {why}", vhosts[&at].describe(kind, name));
+        let none = Policies::default();
+        for In { vhost: at, spec } in self.exchanges() {
+            problems.extend(
+                spec.resolve(&vhosts[at], &none).err().map(|why| of("exchange", &spec.name, at, why)),
+            );
         }
         for In { vhost: at, spec } in &self.queues {
-            problems.extend(spec.resolve(&vhost(at)).err().map(|why| of("queue", &spec.name, at, why)));
-            vhosts.extend(at);
+            problems
+                .extend(spec.resolve(&vhosts[at], &none).err().map(|why| of("queue", &spec.name, at, why)));
         }
         for In { vhost: at, spec } in &self.bindings {
-            problems.extend(spec.resolve().err().map(|why| of("binding to", &spec.destination, at, why)));
+            problems.extend(
+                spec.resolve(&vhosts[at]).err().map(|why| of("binding to", &spec.destination, at, why)),
+            );
         }
-        problems.extend(check_vhosts(&vhosts));
+        problems.extend(check_vhosts(&places.iter().flatten().collect()));
         if !problems.is_empty() || is_dry_run {
-            return if problems.is_empty() { Ok(()) } else { Err(problems) };
+            return if problems.is_empty() { Ok(Vec::new()) } else { Err(problems) };
         }
 
-        for name in vhosts {
-            create_namespace(client, namespace_of(name))
-                .await
-                .map_err(|why| vec![format!("vhost '{name}': {why}")])?;
+        let mut warnings = Vec::new();
+        for (place, vhost) in &vhosts {
+            if let Some(name) = place {
+                let created = create_namespace(client, namespace_of(name)).await;
+                created.map_err(|why| vec![format!("vhost '{name}': {why}")])?;
+            }
+            warnings.extend(self.apply_policies(vhost).await?);
         }
-        for In { vhost: at, spec } in exchanges() {
-            spec.declare(&vhost(at)).await.map_err(|why| vec![of("exchange", &spec.name, at, why)])?;
+        for In { vhost: at, spec } in self.exchanges() {
+            spec.declare(&vhosts[at]).await.map_err(|why| vec![of("exchange", &spec.name, at, why)])?;
         }
         for In { vhost: at, spec } in &self.queues {
-            spec.declare(&vhost(at)).await.map_err(|why| vec![of("queue", &spec.name, at, why)])?;
+            spec.declare(&vhosts[at]).await.map_err(|why| vec![of("queue", &spec.name, at, why)])?;
         }
         for In { vhost: at, spec } in &self.bindings {
-            let bound = async { vhost(at).check(vhost(at).client.topology().bind(spec.resolve()?).await) };
+            let vhost = &vhosts[at];
+            let bound = async { vhost.check(vhost.client.topology().bind(spec.resolve(vhost)?).await) };
             bound.await.map_err(|why| vec![of("binding to", &spec.destination, at, why)])?;
         }
-        Ok(())
+        Ok(warnings)
+    }
+
+    /// Without RabbitMQ's own, which some exports have.
+    fn exchanges(&self) -> impl Iterator<Item = &In<ExchangeSpec>> {
+        self.exchanges.iter().filter(|one| !one.spec.name.is_empty() && !one.spec.name.starts_with("amq."))
+    }
+
+    /// Returns a warning if they cannot be stored.
+    async fn apply_policies(&self, vhost: &Vhost) -> Result<Option<String>, Vec<String>> {
+        let is_here = |name: &str| namespace_of(name) == namespace_of(&vhost.name);
+        let own: Vec<_> =
+            self.policies.iter().filter(|it| it.vhost.as_deref().is_none_or(is_here)).cloned().collect();
+        let needs = match own.is_empty() {
+            true => return Ok(None),
+            false if !vhost.is_current() => "format version 6",
+            false => match vhost.store_policies(&[], &own).await {
+                Ok(()) => return reconcile::all(vhost).await.map(|_| None),
+                Err(why) if why.code == ACCESS_REFUSED => "the admin permission",
+                Err(why) => return Err(vec![format!("policies of vhost '{}': {why}", vhost.name)]),
+            },
+        };
+        let name = &vhost.name;
+        Ok(Some(format!(
+            "the policies of vhost '{name}' apply only to what is imported: storing them needs {needs}"
+        )))
     }
 }
 

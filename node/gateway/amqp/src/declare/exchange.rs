@@ -3,12 +3,15 @@
 use quorate_client::{Binding, Exchange};
 
 use super::arguments::{Argument, Arguments};
-use super::policy::Target;
-use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, Vhost, equivalent};
+use super::policy::{Applied, Policies, Target};
+use super::reconcile;
+use super::vhost::{DURABLE_LABEL, Vhost, equivalent};
 use crate::exception::{ACCESS_REFUSED, PRECONDITION_FAILED, Result};
 use crate::limits::MIRRORED_BYTES_MAX;
 
-const ALTERNATE: &str = "alternate-exchange";
+pub(super) const ALTERNATE: &str = "alternate-exchange";
+/// The type of the delayed message plugin. Its argument `x-delayed-type` says how it routes.
+const DELAYED: &str = "x-delayed-message";
 
 #[derive(serde::Deserialize)]
 pub(crate) struct ExchangeSpec {
@@ -25,23 +28,37 @@ pub(crate) struct ExchangeSpec {
 }
 
 impl ExchangeSpec {
-    pub(super) fn resolve(&self, vhost: &Vhost) -> Result<Exchange> {
-        let kind = self.kind.parse().map_err(|why: String| PRECONDITION_FAILED.with(why))?;
+    pub(super) fn resolve(&self, vhost: &Vhost, stored: &Policies) -> Result<Exchange> {
+        let delays = self.kind == DELAYED;
+        let kind = if delays { self.arguments.get("x-delayed-type") } else { Some(&*self.kind) };
+        let kind =
+            kind.ok_or_else(|| PRECONDITION_FAILED.with(format!("{DELAYED} requires x-delayed-type")))?;
+        let kind = kind.parse().map_err(|why: String| PRECONDITION_FAILED.with(why))?;
         self.arguments.iter().try_for_each(Argument::unknown)?;
         let (policy, mut exchange) =
-            (vhost.policy(Target::Exchanges, &self.name), Exchange::new(&self.name, kind));
-        (exchange.auto_delete, exchange.internal) = (self.auto_delete, self.internal);
-        exchange.alternate =
-            self.arguments.get(ALTERNATE).or_else(|| policy.get(ALTERNATE)).map(str::to_owned);
-        exchange.labels = self.arguments.labels("").chain(policy.labels(POLICY_PREFIX)).collect();
+            (vhost.policy(stored, Target::Exchanges, &self.name), Exchange::new(&self.name, kind));
+        (exchange.auto_delete, exchange.internal, exchange.delays) =
+            (self.auto_delete, self.internal, delays);
+        exchange.alternate = self
+            .arguments
+            .get(ALTERNATE)
+            .or_else(|| policy.as_ref()?.arguments.get(ALTERNATE))
+            .map(str::to_owned);
+        let own = self.arguments.labels("").filter(|(name, _)| !name.starts_with("amqp."));
+        exchange.labels = own.chain(policy.iter().flat_map(Applied::labels)).collect();
         exchange.labels.insert(DURABLE_LABEL.into(), self.durable.to_string());
         Ok(exchange)
     }
 
     /// Creates the exchange, or checks that the existing one is equivalent.
     pub(crate) async fn declare(&self, vhost: &Vhost) -> Result {
-        let (wanted, topology) = (self.resolve(vhost)?, vhost.client.topology());
-        let current = match vhost.found(topology.exchange(&self.name).await)? {
+        let topology = vhost.client.topology();
+        vhost.refresh_format().await?;
+        let (current, stored) = futures::join!(topology.exchange(&self.name), vhost.stored_policies());
+        let (current, stored) = (vhost.found(current)?, stored?);
+        let wanted = self.resolve(vhost, &stored)?;
+        let kind = wanted.kind;
+        let current = match current {
             Some(current) => current,
             None if self.name.starts_with("amq.") => {
                 return Err(ACCESS_REFUSED
@@ -56,18 +73,28 @@ impl ExchangeSpec {
         };
         let of = &vhost.describe("exchange", &self.name);
         let durable = current.labels.get(DURABLE_LABEL).map(|label| label == "true");
-        equivalent(of, "type", Some(self.kind.as_str()), Some(current.kind.as_str()))?;
+        equivalent(
+            of,
+            "type",
+            Some(self.kind.as_str()),
+            Some(if current.delays { DELAYED } else { current.kind.as_str() }),
+        )?;
+        equivalent(of, "x-delayed-type", Some(kind.as_str()), Some(current.kind.as_str()))?;
         equivalent(of, "durable", durable.and(Some(self.durable)), durable)?;
         equivalent(of, "auto_delete", Some(self.auto_delete), Some(current.auto_delete))?;
         equivalent(of, "internal", Some(self.internal), Some(current.internal))?;
         let received = self.arguments.get(ALTERNATE);
         let alternate =
             if received.is_some() { current.alternate.as_ref() } else { current.labels.get(ALTERNATE) };
-        equivalent(of, ALTERNATE, received, alternate.map(String::as_str))
+        equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
+        // A user who lacks the grants for a new policy may still use the exchange.
+        drop(reconcile::exchange(vhost, &stored, &current).await);
+        Ok(())
     }
 }
 
 pub(crate) fn binding(
+    vhost: &Vhost,
     source: &str,
     (target, to_exchange): (&str, bool),
     key: &str,
@@ -86,6 +113,12 @@ pub(crate) fn binding(
     let mut binding = Binding::new(source, target, key);
     (binding.to_exchange, binding.match_any, binding.headers) = (to_exchange, match_any, arguments.0.clone());
     binding.headers.retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
+    if vhost.is_current() {
+        // All arguments identify a binding, also those that do not affect what it matches.
+        binding.labels =
+            arguments.labels("").filter(|(name, _)| !binding.headers.contains_key(name)).collect();
+        binding.labels.retain(|name, value| name != "x-match" || value != "any");
+    }
     match arguments.iter().find(|one| one.value.len() > MIRRORED_BYTES_MAX) {
         Some(long) => Err(long.invalid(&format!("at most {MIRRORED_BYTES_MAX} bytes"))),
         None => Ok(binding),

@@ -1,9 +1,12 @@
-//! Policies in RabbitMQ's format: default arguments for new queues and exchanges, by name.
+//! Policies in RabbitMQ's format: default arguments for queues and exchanges, by name.
 
 use regex_lite::Regex;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::arguments::Arguments;
+use super::settings::settings;
+use super::vhost::{POLICY_PREFIX, STORED_POLICY_LABEL};
 
 /// Policies, the highest priority first.
 #[derive(Debug, Default)]
@@ -33,22 +36,25 @@ impl Pattern {
     }
 }
 
-#[derive(Clone, Debug, Deserialize)]
+/// A policy as RabbitMQ's definitions have it.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Policy {
+pub struct Policy {
+    /// Identifies it in its namespace.
     #[serde(default)]
-    pub(super) name: String,
+    pub name: String,
     /// Absent: all.
-    vhost: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) vhost: Option<String>,
     pattern: String,
     #[serde(default, rename = "apply-to")]
     apply_to: Target,
     #[serde(default)]
     priority: i64,
-    definition: Arguments,
+    definition: Value,
 }
 
-#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Target {
     #[default]
@@ -60,14 +66,51 @@ pub(super) enum Target {
     Streams,
 }
 
+/// The policy that applies to a queue or an exchange.
+pub(super) struct Applied {
+    pub(super) arguments: Arguments,
+    /// Its name, unless it comes from a node's file.
+    pub(super) stored: Option<String>,
+}
+
+impl Target {
+    pub(super) fn of_queue(kind: Option<&str>) -> Self {
+        if kind == Some("quorum") { Self::QuorumQueues } else { Self::ClassicQueues }
+    }
+}
+
+impl Applied {
+    pub(super) fn labels(&self) -> impl Iterator<Item = (String, String)> {
+        self.arguments
+            .labels(POLICY_PREFIX)
+            .chain(self.stored.clone().map(|it| (STORED_POLICY_LABEL.into(), it)))
+    }
+}
+
 impl Policy {
     /// The definition under the names that arguments have.
     pub(super) fn arguments(&self, of_exchange: bool) -> Arguments {
-        let own = self.definition.0.iter().filter(|(name, _)| (*name == "alternate-exchange") == of_exchange);
-        let named = |name: &String| {
-            if of_exchange || name.starts_with("x-") { name.clone() } else { format!("x-{name}") }
-        };
-        Arguments(own.map(|(name, value)| (named(name), value.clone())).collect())
+        let all = Arguments::try_from(self.definition.clone()).unwrap_or_default();
+        let own = all.0.into_iter().filter(|(name, _)| (name == "alternate-exchange") == of_exchange);
+        let named =
+            |name: String| if of_exchange || name.starts_with("x-") { name } else { format!("x-{name}") };
+        Arguments(own.map(|(name, value)| (named(name), value)).collect())
+    }
+
+    pub(super) fn priority(&self) -> i64 {
+        self.priority
+    }
+
+    /// Whether it asks for federation or streams, which do not exist here.
+    pub(super) fn has_unsupported_keys(&self) -> bool {
+        let prefixes = ["x-federation-", "x-stream-", "x-max-age", "x-shards-per-node"];
+        self.arguments(false).iter().any(|one| prefixes.iter().any(|prefix| one.name.starts_with(prefix)))
+    }
+
+    /// As its namespace stores it. The pattern stands in for a missing name.
+    pub fn for_storage(&self) -> Self {
+        let name = if self.name.is_empty() { &self.pattern } else { &self.name };
+        Self { name: name.clone(), vhost: None, ..self.clone() }
     }
 }
 
@@ -81,14 +124,28 @@ impl Policies {
         all.into_iter().map(compile).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The arguments of the one policy that applies.
-    pub(super) fn find(&self, is_here: impl Fn(&str) -> bool, target: Target, name: &str) -> Arguments {
+    /// # Errors
+    /// The first policy that cannot be applied, and why.
+    pub fn checked(all: &[Policy]) -> Result<Self, String> {
+        for policy in all {
+            let invalid = |why: &dyn std::fmt::Display| format!("policy {:?}: {why}", policy.name);
+            Arguments::try_from(policy.definition.clone()).map_err(|why| invalid(&why))?;
+            let mut arguments = policy.arguments(false);
+            // A queue may bring the exchange for a policy's dead-letter routing key.
+            arguments.0.remove("x-dead-letter-routing-key");
+            settings(&arguments, true).map_err(|why| invalid(&why))?;
+        }
+        Self::new(all.to_vec())
+    }
+
+    /// The one policy that applies.
+    pub(super) fn find(&self, is_here: impl Fn(&str) -> bool, target: Target, name: &str) -> Option<&Policy> {
         let class = if target == Target::Exchanges { target } else { Target::Queues };
         let found = self.0.iter().find(|(pattern, policy)| {
             [Target::All, class, target].contains(&policy.apply_to)
                 && policy.vhost.as_deref().is_none_or(&is_here)
                 && pattern.is_match(name)
         });
-        found.map(|(_, policy)| policy.arguments(target == Target::Exchanges)).unwrap_or_default()
+        found.map(|(_, policy)| policy)
     }
 }

@@ -1,30 +1,58 @@
 //! A virtual host, which is a namespace.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_client::{Client, Error, Reason};
+pub(crate) use quorate_terms::names::namespace_of_vhost as namespace_of;
 use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_POLICY_PREFIX};
 
-use super::arguments::Arguments;
-use super::policy::{Policies, Target};
+use super::policy::{Applied, Policies, Target};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 
 /// Records `durable`, which changes nothing else: everything is durable. Natively created objects lack it.
 pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 /// Precedes the names of arguments that came from a policy.
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
+/// Names the replicated policy that applies.
+pub(super) const STORED_POLICY_LABEL: &str = "amqp.policy";
+/// The format version that has RabbitMQ's length limits, single active consumers and the like.
+const CURRENT_FORMAT: u32 = 6;
 
 pub(crate) struct Vhost {
     pub(crate) name: String,
     pub(crate) client: Client,
-    pub(crate) policies: Arc<Policies>,
-}
-
-pub(crate) fn namespace_of(vhost: &str) -> &str {
-    Some(vhost.strip_prefix('/').unwrap_or(vhost)).filter(|name| !name.is_empty()).unwrap_or("default")
+    /// From the node's file.
+    policies: Arc<Policies>,
+    is_current: AtomicBool,
 }
 
 impl Vhost {
+    pub(crate) fn new(name: String, client: &Client, policies: Arc<Policies>) -> Self {
+        Self { client: client.in_namespace(namespace_of(&name)), name, policies, is_current: false.into() }
+    }
+
+    /// The client's own namespace.
+    pub(super) fn of(client: &Client) -> Self {
+        Self::new(client.namespace(), client, Arc::default())
+    }
+
+    /// Whether the cluster had [`CURRENT_FORMAT`] at the last [`Self::refresh_format`].
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
+    }
+
+    pub(crate) async fn refresh_format(&self) -> Result {
+        if !self.is_current() && self.check(self.client.cluster().version().await)?.active >= CURRENT_FORMAT {
+            self.assume_current();
+        }
+        Ok(())
+    }
+
+    pub(super) fn assume_current(&self) {
+        self.is_current.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn check<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
         result.map_err(|error| Exception::of(&error, &self.name))
     }
@@ -39,8 +67,15 @@ impl Vhost {
         }
     }
 
-    pub(super) fn policy(&self, target: Target, name: &str) -> Arguments {
-        self.policies.find(|vhost| namespace_of(vhost) == namespace_of(&self.name), target, name)
+    /// Of two policies with the same priority, the stored one applies.
+    pub(super) fn policy(&self, stored: &Policies, target: Target, name: &str) -> Option<Applied> {
+        let is_here = |vhost: &str| namespace_of(vhost) == namespace_of(&self.name);
+        let found = [(&*self.policies, false), (stored, true)]
+            .into_iter()
+            .filter_map(|(all, is_stored)| Some((all.find(is_here, target, name)?, is_stored)));
+        let (policy, is_stored) = found.max_by_key(|(policy, is_stored)| (policy.priority(), *is_stored))?;
+        let arguments = policy.arguments(target == Target::Exchanges);
+        Some(Applied { arguments, stored: is_stored.then(|| policy.name.clone()) })
     }
 
     /// As RabbitMQ names a queue or an exchange in errors.

@@ -1,14 +1,15 @@
 //! Turns a `basic.publish` into a part of a transaction.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use amq_protocol::protocol::basic;
 use amq_protocol::types::{AMQPValue, FieldTable};
 use bytes::Bytes;
 use quorate_client::{Message, Meta};
-use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, TTL_MS_MAX};
+use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, PACKED_HEADER_BYTES_MAX, TTL_MS_MAX};
 use quorate_terms::pattern::check_subject;
-use quorate_terms::routing::ROUTING_KEY_HEADER;
+use quorate_terms::routing::{MORE_HEADERS_HEADER, ROUTING_KEY_HEADER, pack_header};
 
 use super::{MIRRORED, PROPERTIES_HEADER, REPLY_TO};
 use crate::declare::priority;
@@ -22,6 +23,8 @@ pub(crate) struct Published {
     pub(crate) method: basic::Publish,
     pub(crate) properties: Bytes,
     pub(crate) body: Bytes,
+    /// Its place in a budget of the node.
+    pub(crate) memory: Option<quorate_budget::Permit>,
 }
 
 /// Whether a header's name is one that the cluster or the gateway interprets.
@@ -34,8 +37,26 @@ impl Published {
         self.properties.len() + self.body.len() + REQUEST_OVERHEAD_BYTES
     }
 
+    /// The properties without the `BCC` header.
+    pub(crate) fn visible_properties(&self) -> Cow<'_, [u8]> {
+        let hidden = || {
+            let headers =
+                without_bcc(&table::parse(Properties::parse(&self.properties)?[Property::Headers]?)?)?;
+            let mut all = Properties::parse(&self.properties)?;
+            all[Property::Headers] = Some(&headers);
+            Some(all.encode())
+        };
+        hidden().map_or(Cow::Borrowed(&self.properties), Cow::Owned)
+    }
+
     /// The message to store, and its content type. `replies` is the channel's queue for direct reply-to.
-    pub(crate) fn convert(&self, user: &str, replies: Option<&str>) -> Result<(Message<Bytes>, &str)> {
+    /// `is_current`: the cluster has format version 6.
+    pub(crate) fn convert(
+        &self,
+        user: &str,
+        replies: Option<&str>,
+        is_current: bool,
+    ) -> Result<(Message<Bytes>, &str)> {
         let malformed = || {
             SYNTAX_ERROR.with("malformed content header, NUL in a header name, or tables nested too deeply")
         };
@@ -62,7 +83,7 @@ impl Published {
         meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
         let encoded = if stored == given { self.properties.clone() } else { stored.encode().into() };
         meta.headers.push((PROPERTIES_HEADER.into(), encoded));
-        mirror(&mut meta, &stored, &headers);
+        mirror(&mut meta, &stored, &headers, is_current);
         let content_type = given[Property::ContentType].filter(|text| text.len() <= CONTENT_TYPE_BYTES_MAX);
         Ok((
             Message { value: self.body.clone(), meta },
@@ -112,14 +133,27 @@ fn expiration(text: &[u8]) -> Result<Duration> {
         .ok_or_else(|| PRECONDITION_FAILED.with(format!("invalid expiration '{text}'")))
 }
 
-fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable) {
+fn mirror(meta: &mut Meta, properties: &Properties<'_>, headers: &FieldTable, is_current: bool) {
     for (property, name) in MIRRORED {
         meta.headers.extend(properties[property].map(|value| (name.into(), Bytes::copy_from_slice(value))));
     }
     let own = headers.into_iter().filter(|(name, _)| !is_reserved(name.as_str()) && name.as_str() != "BCC");
     let own = own.map(|(name, value)| (name, table::scalar(value).unwrap_or_default()));
-    let own = own.filter(|(_, value)| value.len() <= MIRRORED_BYTES_MAX);
+    let keys = meta.headers.iter().filter(|(name, _)| is_current && name == ROUTING_KEY_HEADER).count();
     // One header is left for the exchange.
-    let room = (HEADERS_MAX - 1).saturating_sub(meta.headers.len());
-    meta.headers.extend(own.take(room).map(|(name, value)| (name.to_string(), value.into_owned().into())));
+    let (most, mut packed) = (HEADERS_MAX - 1 + keys, Vec::new());
+    for (name, value) in own {
+        let value = Some(value).filter(|value| value.len() <= MIRRORED_BYTES_MAX);
+        match value {
+            Some(value) if meta.headers.len() < most => {
+                meta.headers.push((name.to_string(), value.into_owned().into()))
+            }
+            // Only bindings see the rest. None can ask for a long value.
+            _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
+        }
+    }
+    if is_current && !packed.is_empty() {
+        packed.truncate(PACKED_HEADER_BYTES_MAX);
+        meta.headers.push((MORE_HEADERS_HEADER.into(), packed.into()));
+    }
 }

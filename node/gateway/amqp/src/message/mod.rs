@@ -12,7 +12,7 @@ pub(crate) use outbound::{Outbound, outbound};
 use crate::wire::properties::Property;
 
 /// Holds the encoded properties.
-const PROPERTIES_HEADER: &str = "amqp-properties";
+const PROPERTIES_HEADER: &str = quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 /// Properties that are mirrored as headers.
 const MIRRORED: [(Property, &str); 4] = [
     (Property::CorrelationId, "amqp-correlation-id"),
@@ -21,4 +21,4 @@ const MIRRORED: [(Property, &str); 4] = [
     (Property::Type, "amqp-type"),
 ];
 /// The pseudo-queue of direct reply-to.
-pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+pub(crate) const REPLY_TO: &str = quorate_terms::routing::AMQP_REPLY_TO;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
 use quorate_client::{Delivery, Meta};
-use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER};
+use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER};
 
 use super::{MIRRORED, PROPERTIES_HEADER};
 use crate::wire::properties::{Properties, Property};
@@ -62,7 +62,8 @@ fn number(value: u64) -> AMQPValue {
 fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     let Meta { id, key, headers, priority, .. } = &delivery.meta;
     let is_own = |name: &str| {
-        name.starts_with("amqp-") || [DEATH_HEADER, EXCHANGE_HEADER, ROUTING_KEY_HEADER].contains(&name)
+        name.starts_with("amqp-")
+            || [DEATH_HEADER, EXCHANGE_HEADER, MORE_HEADERS_HEADER, ROUTING_KEY_HEADER].contains(&name)
     };
     let headers =
         headers.iter().filter(|(name, _)| !is_own(name)).map(|(name, value)| (name.as_str(), string(value)));
@@ -84,22 +85,13 @@ fn of_native(delivery: &Delivery<Bytes>) -> Vec<u8> {
     all.encode()
 }
 
-fn reason<'a>(death: &Death<'a>) -> &'a str {
-    match death.reason {
-        "parked" => "rejected",
-        "exhausted" => "delivery_limit",
-        "dropped" => "maxlen",
-        same => same,
-    }
-}
-
 fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option<&[u8]>) {
     let copies = headers.inner().get("CC").and_then(AMQPValue::as_array).cloned().unwrap_or_default();
     let record = |death: &Death<'_>| {
         let keys = [&[string(death.routing_key)], copies.as_slice()].concat();
         let fields = [
             ("count", number(death.count)),
-            ("reason", string(reason(death))),
+            ("reason", string(death.amqp_reason())),
             ("queue", string(death.queue)),
             ("time", AMQPValue::Timestamp(death.time_ms / 1000)),
             ("exchange", string(death.exchange)),
@@ -113,12 +105,7 @@ fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option
         "x-death".into(),
         AMQPValue::FieldArray(deaths.iter().map(record).collect::<Vec<_>>().into()),
     );
-    for (which, death) in [("first", deaths.iter().min_by_key(|death| death.nth)), ("last", deaths.first())] {
-        let Some(death) = death else { continue };
-        for (field, value) in
-            [("reason", reason(death)), ("queue", death.queue), ("exchange", death.exchange)]
-        {
-            headers.insert(format!("x-{which}-death-{field}").into(), string(value));
-        }
+    for (name, value) in Death::summary(deaths) {
+        headers.insert(name.into(), string(value));
     }
 }

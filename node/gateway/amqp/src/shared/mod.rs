@@ -1,7 +1,9 @@
 //! What the channels of one connection share.
 
 mod barrier;
+mod memory;
 mod outbox;
+mod process;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -13,7 +15,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use barrier::{Barrier, Ticket};
+pub(crate) use memory::{Budgets, Memory};
 pub(crate) use outbox::Outbox;
+pub(crate) use process::Process;
 
 use crate::declare::{OWNER_LABEL, Vhost};
 use crate::exception::{Exception, RESOURCE_LOCKED, Result};
@@ -38,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) closing: CancellationToken,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) process: Arc<Process>,
     random: Arc<dyn Random>,
     /// Channels that wait for disk space.
     blocked: Mutex<usize>,
@@ -53,10 +59,12 @@ impl Shared {
         publisher: Client,
         peer: FieldTable,
         outbox: Arc<Outbox>,
-        random: Arc<dyn Random>,
+        (process, budgets, random): (&Arc<Process>, &Budgets, &Arc<dyn Random>),
     ) -> Self {
         Self {
-            id: format!("{:016x}", random.next_u64()),
+            id: process.owner(random.next_u64()),
+            memory: Arc::new(budgets.of(&vhost.client.namespace())),
+            process: Arc::clone(process),
             user,
             vhost,
             publisher: Mutex::new(publisher),
@@ -67,7 +75,7 @@ impl Shared {
             transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
             closing: CancellationToken::new(),
             failure: OnceLock::new(),
-            random,
+            random: Arc::clone(random),
             blocked: Mutex::default(),
         }
     }
@@ -83,7 +91,11 @@ impl Shared {
 
     /// A queue that is not exclusive to another connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<DeclaredQueue> {
-        let queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+        let mut queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+        if queue.options.labels.get(OWNER_LABEL).is_some_and(|owner| self.process.is_stale(owner)) {
+            self.process.release(&self.vhost, name).await;
+            queue = self.vhost.check(self.vhost.client.topology().queue(name).await)?;
+        }
         match queue.options.labels.get(OWNER_LABEL) {
             Some(owner) if *owner != self.id => Err(RESOURCE_LOCKED.with(format!(
                 "cannot obtain exclusive access to locked {}",

@@ -27,6 +27,8 @@ pub(crate) struct Outbox {
     /// Bytes ever added, and ever written.
     added: AtomicU64,
     written: watch::Sender<u64>,
+    /// Memory that is counted until so many bytes are written.
+    charges: Mutex<Vec<(u64, Box<dyn Send + Sync>)>>,
     is_closed: AtomicBool,
     wake: Notify,
     tuning: OnceLock<Tuning>,
@@ -78,6 +80,14 @@ impl Outbox {
         })
     }
 
+    /// Keeps `charge` until the count of written bytes is `out_at`.
+    pub(crate) fn hold(&self, charge: Box<dyn Send + Sync>, out_at: u64) {
+        let mut charges = self.charges.lock();
+        if *self.written.borrow() < out_at {
+            charges.push((out_at, charge));
+        }
+    }
+
     /// Bytes that are not written yet.
     pub(crate) fn backlog(&self) -> u64 {
         self.added.load(Ordering::Relaxed).saturating_sub(*self.written.borrow())
@@ -124,6 +134,8 @@ impl Outbox {
             io.write_all(&taken).await?;
             io.flush().await?;
             self.written.send_modify(|written| *written += taken.len() as u64);
+            let written = *self.written.borrow();
+            self.charges.lock().retain(|(out_at, _)| *out_at > written);
             if is_last {
                 return Ok(());
             }

@@ -139,7 +139,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         for Pending { attributes, lengths, parts, .. } in target.into_iter().flat_map(|target| target.chunks)
         {
             let bytes = &concatenated(&tx.deferred.entry, &parts);
-            let messages = Messages { lengths: &lengths, bytes, attributes, producer: 0, forwarded: false };
+            let messages = Messages::new(&lengths, bytes, attributes, 0);
             tx.reserved(|tx| append::write(tx, queue, messages))?;
         }
     }

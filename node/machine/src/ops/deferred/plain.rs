@@ -46,8 +46,7 @@ pub(super) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Resu
     }
     let mut publishes = Vec::with_capacity(command.publish.len());
     for PublishTo { queue, lengths, messages: bytes, attributes } in &command.publish {
-        let (attributes, producer) = (*attributes, command.producer);
-        let messages = Messages { lengths, bytes, attributes, producer, forwarded: false };
+        let messages = Messages::new(lengths, bytes, *attributes, command.producer);
         publishes.push((names::queue(tx, &command.namespace, queue)?, messages));
     }
     let put_bytes = command.put.iter().map(|put| (put.key.len() + put.value.len()) as u64).sum();

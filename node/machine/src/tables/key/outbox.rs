@@ -1,4 +1,4 @@
-//! Row keys for outboxes and their pending copies.
+//! Row keys for outboxes, their pending copies and shared bodies.
 
 use twox_hash::XxHash3_128;
 
@@ -8,7 +8,11 @@ use crate::tables::row::Unsent;
 
 /// Each subscription has its own outbox for a target, because their rules can have different owners.
 pub(crate) fn outbox(of: &Unsent) -> Key {
-    let kind = if of.dead_letter.is_some() { "exchange" } else { "queue" };
+    let kind = match &of.dead_letter {
+        _ if of.staged != 0 => "staged",
+        Some(_) => "exchange",
+        None => "queue",
+    };
     let target = [kind, &of.from_subscription, &of.to, &of.only].join("\0");
     Key::table(Table::Outbox).queue(of.source()).u128(XxHash3_128::oneshot(target.as_bytes()))
 }
@@ -23,6 +27,17 @@ pub(crate) fn pending(outbox: u64, number: u64) -> Key {
 
 pub(crate) fn pin(id: QueueId, first_position: u64) -> Key {
     Key::table(Table::Pin).queue(id).u64(first_position)
+}
+
+pub(crate) fn link(id: QueueId, first_position: u64) -> Key {
+    Key::table(Table::Link).queue(id).u64(first_position)
+}
+
+impl QueueId {
+    /// Holds what belongs to no single queue of a namespace. No queue has this id.
+    pub(crate) fn shared(namespace: u32) -> Self {
+        Self { namespace, queue: 0 }
+    }
 }
 
 pub(crate) fn deadline_outbox(time_ms: u64, id: u64, outbox: &Key) -> Key {

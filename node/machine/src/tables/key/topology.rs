@@ -3,10 +3,11 @@
 use prost::Message as _;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-use super::{Due, Key, QueueId, Table};
+use super::{Due, Key, QueueId, SubId, Table};
 use crate::command::Binding;
 use crate::limits::{KEY_BYTES_MAX, QUEUE_NAME_BYTES_MAX};
 use crate::names::Name;
+use crate::store::StoreError;
 
 const _: () = assert!(1 + 4 + QUEUE_NAME_BYTES_MAX < KEY_BYTES_MAX);
 
@@ -42,6 +43,11 @@ pub(crate) fn binding(namespace: u32, binding: &Binding, lookup: &str) -> Key {
     bindings_under(namespace, &binding.source, lookup).u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
 
+/// The [`bindings_under`] that a [`binding`] begins with.
+pub(crate) fn prefix_of_binding(row: &Key) -> Result<Key, StoreError> {
+    Key::read(&row[..row.len().saturating_sub(size_of::<u128>())])
+}
+
 pub(crate) fn bindings_to(namespace: u32, to_exchange: bool, target: &str) -> Key {
     Key::table(Table::Bound)
         .u32(namespace)
@@ -52,4 +58,25 @@ pub(crate) fn bindings_to(namespace: u32, to_exchange: bool, target: &str) -> Ke
 pub(crate) fn bound(namespace: u32, binding: &Binding) -> Key {
     bindings_to(namespace, binding.to_exchange, &binding.target)
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
+}
+
+/// `prefix`: a [`bindings_under`] or a [`bindings_to`].
+pub(crate) fn binding_count(prefix: &Key) -> Key {
+    Key::table(Table::BindingCount).raw(prefix)
+}
+
+pub(crate) fn heir(user: u64) -> Key {
+    Key::table(Table::Heir).u64(user)
+}
+
+pub(crate) fn body_sizes(id: QueueId, first_position: u64) -> Key {
+    Key::table(Table::BodySizes).queue(id).u64(first_position)
+}
+
+pub(crate) fn all_over_limit() -> Key {
+    Key::table(Table::Garbage).u8(16)
+}
+
+pub(crate) fn over_limit(id: SubId) -> Key {
+    all_over_limit().sub(id)
 }

@@ -297,10 +297,7 @@ pub fn attach(queue: &str, name: u8, credit: u32) -> Op {
         subscription: String::new(),
         session: Bytes::from(vec![name; 16]),
         credit,
-        session_timeout_ms: 0,
-        name: String::new(),
-        role: 0,
-        credit_bytes: 0,
+        ..Attach::default()
     })
 }
 

@@ -7,6 +7,7 @@ use amq_protocol::protocol::basic::Consume;
 use amq_protocol::types::ShortString;
 use quorate_client::{Outcome, Reason};
 use quorate_terms::limits::{CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX};
+use tokio::time::Instant;
 
 use super::{Consumers, Source, State};
 use crate::declare::{Arguments, Consuming};
@@ -50,7 +51,11 @@ impl Consumers {
         let share = share.map_err(|_| {
             PRECONDITION_FAILED.with(format!("a connection has at most {CONSUMERS_MAX} consumers"))
         })?;
-        let builder = vhost.client.raw_queue(queue).consumer().credit(self.credit(&state).unwrap_or(1));
+        let builder =
+            vhost.client.raw_queue(queue).consumer().credit(state.credit(self.global_prefetch).unwrap_or(1));
+        let discards = vhost.is_current() && rules.discards();
+        let builder = if discards { builder.discard_parked() } else { builder };
+        let builder = builder.priority(rules.priority).buffer_limit(self.shared.memory.clone());
         let (builder, mut name) = match &state {
             State::Consuming { tag, .. } => {
                 let builder = builder.until_deleted();
@@ -72,6 +77,10 @@ impl Consumers {
             session,
             queue: queue.into(),
             name,
+            refresh: (Instant::now(), None),
+            discards,
+            is_limited: matches!(state, State::Consuming { no_ack: false, .. }),
+            is_paused: false,
             state,
             rules,
             held: 0,
@@ -119,14 +128,16 @@ impl Consumers {
             if self.shared.closing.is_cancelled() { self.shared.outbox.taken() } else { u64::MAX - 1 };
         self.acknowledge_written(written);
         self.roll_back();
+        // Otherwise each requeue would lease a further message.
+        let requeues = |source: &&Source| source.held > 0 && source.rules.counts_requeues;
+        self.sources.values().filter(requeues).for_each(|source| source.session.set_credit(0));
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
-            // Only the oldest delivery counts a failure. The others were probably not started.
-            match self
-                .sources
-                .get(&held.source)
-                .filter(|source| source.rules.counts_requeues && seen.insert(held.source))
-            {
+            // A quorum queue counts a failure for each. Others count it only for the oldest delivery, since
+            // the rest were probably not started.
+            match self.sources.get(&held.source).filter(|source| {
+                source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
+            }) {
                 Some(_) => held.delivery.settle_later(Outcome::retry().because("its channel was closed")),
                 None => held.delivery.leave(),
             }
@@ -148,19 +159,24 @@ impl Consumers {
                 }
             }
         }
-        for source in self.sources.values() {
-            self.credit(&source.state).inspect(|credit| source.session.set_credit(*credit));
-        }
+        self.sources.values_mut().for_each(|source| source.restore_credit(self.global_prefetch));
     }
+}
 
-    fn credit(&self, state: &State) -> Option<u32> {
-        let State::Consuming { no_ack, prefetch, .. } = *state else { return None };
-        let limit = [prefetch, self.global_prefetch].into_iter().filter(|limit| *limit > 0).min();
+impl State {
+    pub(super) fn credit(&self, global_prefetch: u16) -> Option<u32> {
+        let Self::Consuming { no_ack, prefetch, .. } = *self else { return None };
+        let limit = [prefetch, global_prefetch].into_iter().filter(|limit| *limit > 0).min();
         Some(if no_ack { NO_ACK_PREFETCH } else { limit.map_or(CREDIT_MAX, u32::from) })
     }
 }
 
 impl Source {
+    pub(super) fn restore_credit(&mut self, global_prefetch: u16) {
+        self.is_paused = false;
+        self.state.credit(global_prefetch).inspect(|credit| self.session.set_credit(*credit));
+    }
+
     pub(super) fn release_untaken(&mut self) {
         while let Some(Ok(delivery)) = self.session.try_next() {
             delivery.settle_later(Outcome::release());

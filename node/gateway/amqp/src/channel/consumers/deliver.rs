@@ -6,17 +6,21 @@ use std::time::Duration;
 use amq_protocol::types::ShortString;
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
-use quorate_client::{Delivery, Error, Outcome, Reason};
+use quorate_client::{BufferLimit as _, Delivery, Error, Outcome, Reason};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{Consumers, Held, State};
+use super::{Consumers, Held, Source, State};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
-use crate::limits::OUTBOX_BYTES;
+use crate::limits::{OUTBOX_BYTES, SMALL_BYTES_MAX};
 use crate::message::{Outbound, outbound};
 use crate::method;
+use crate::shared::Shared;
 
 /// Deliveries of one consumer before the next has its turn.
 const TURN: usize = 256;
+/// How often a consumer with deliveries looks for a change of its queue's policy.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The method that carries a delivery.
 pub(super) enum Carrier {
@@ -54,13 +58,22 @@ impl Consumers {
         Poll::Pending
     }
 
+    /// Whether the channel's own prefetch is used up. As in RabbitMQ, `basic.get` does not count.
+    fn is_full(&self) -> bool {
+        let held =
+            || self.sources.values().filter(|source| source.is_limited).map(|source| source.held).sum();
+        self.global_prefetch > 0 && u32::from(self.global_prefetch) <= held()
+    }
+
     fn deliver_one(&mut self, id: u64, cx: &mut Context<'_>) -> Result<bool> {
+        let is_full = self.is_full();
         let Some(source) = self.sources.get_mut(&id) else { return Ok(false) };
-        let is_reached = |limit: u16, held: usize| (1..=held).contains(&limit.into());
+        if source.is_paused && !is_full {
+            source.restore_credit(self.global_prefetch);
+        }
         // The cluster's credit does not count deliveries whose leases it has revoked.
         if let State::Consuming { no_ack: false, prefetch, .. } = source.state
-            && (is_reached(prefetch, source.held as usize)
-                || is_reached(self.global_prefetch, self.unacked.len() + self.deferred.len()))
+            && (is_full || (1..=source.held).contains(&prefetch.into()))
             && source.session.is_connected()
         {
             return Ok(false);
@@ -114,6 +127,9 @@ impl Consumers {
             ),
         };
         let out_at = self.shared.outbox.send_message(self.channel, &method, &properties, &delivery.value);
+        if delivery.value.len() > SMALL_BYTES_MAX {
+            self.shared.outbox.hold(self.shared.memory.charge(delivery.value.len()), out_at);
+        }
         (delivery.value, delivery.meta) = Default::default();
         let now = Instant::now();
         let held = Held { delivery, source: id, since: now, extended: now };
@@ -121,6 +137,14 @@ impl Consumers {
             true => self.unwritten.push_back((out_at, held)),
             false => drop(self.unacked.insert(delivery_tag, held)),
         }
+    }
+
+    /// Consumers that hold nothing and wait for a message need no timer.
+    pub(crate) fn needs_tick(&self, can_deliver: bool) -> bool {
+        let is_idle = |source: &Source| {
+            can_deliver && source.held == 0 && matches!(source.state, State::Consuming { .. })
+        };
+        !self.sources.values().all(is_idle)
     }
 
     pub(crate) fn tick_interval(&self) -> Duration {
@@ -154,11 +178,37 @@ impl Consumers {
                 drop(held.delivery.extend(None).now_or_never());
             }
         }
-        for source in self.sources.values() {
+        let is_full = self.is_full();
+        for source in self.sources.values_mut() {
+            // Each consumer has credit for the channel's whole prefetch. The excess goes back to its queue.
+            if is_full && source.is_limited && source.state.credit(self.global_prefetch) > Some(source.held) {
+                if !std::mem::replace(&mut source.is_paused, true) {
+                    source.session.set_credit(source.held);
+                }
+                source.release_untaken();
+            }
+            source.refresh_rules(&self.shared, now);
             source.session.extend_untaken();
             // AMQP has no answer to a settle.
             drop(source.session.failures());
         }
         Ok(())
+    }
+}
+
+impl Source {
+    /// Asks in the background, since the answer may wait for an election.
+    fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
+        let (asked, answer) = &mut self.refresh;
+        if let Some(Ok(Some(queue))) =
+            answer.take_if(|task| task.is_finished()).and_then(|it| it.now_or_never())
+        {
+            self.rules.refresh(&queue);
+        }
+        if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {
+            let (topology, queue) = (shared.vhost.client.topology(), std::sync::Arc::clone(&self.queue));
+            let task = tokio::spawn(async move { topology.queue(&queue).await.ok() });
+            self.refresh = (now, Some(AbortOnDropHandle::new(task)));
+        }
     }
 }

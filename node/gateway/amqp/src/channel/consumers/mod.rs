@@ -13,10 +13,11 @@ use std::sync::Arc;
 
 use amq_protocol::types::ShortString;
 use bytes::Bytes;
-use quorate_client::{Consumer, Delivery, Raw};
+use quorate_client::{Consumer, DeclaredQueue, Delivery, Raw};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::request::Verdict;
 use crate::declare::Consuming;
@@ -51,6 +52,14 @@ struct Source {
     name: String,
     state: State,
     rules: Consuming,
+    /// When the queue was last asked for them, and the answer to come.
+    refresh: (Instant, Option<AbortOnDropHandle<Option<DeclaredQueue>>>),
+    /// The cluster drops its rejected messages.
+    discards: bool,
+    /// Its deliveries count against the channel's prefetch.
+    is_limited: bool,
+    /// It has no free credit, because the channel is at its prefetch.
+    is_paused: bool,
     /// How many of its deliveries the channel holds.
     held: u32,
     /// Settles may be in flight.

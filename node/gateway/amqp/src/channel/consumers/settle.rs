@@ -22,7 +22,10 @@ impl Consumers {
         let mut unacked = std::mem::take(&mut self.unacked);
         for (tag, held) in unacked.extract_if(tags, |_, _| true) {
             let is_dropped = verdict == Verdict::Reject
-                && self.sources.get(&held.source).is_some_and(|source| source.rules.discards);
+                && self
+                    .sources
+                    .get(&held.source)
+                    .is_some_and(|source| !source.discards && source.rules.acknowledges_rejects());
             let verdict = if is_dropped { Verdict::Ack } else { verdict };
             match is_deferred {
                 true => drop(self.deferred.insert(tag, (verdict, held))),

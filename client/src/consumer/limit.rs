@@ -1,0 +1,64 @@
+//! Lets many consumers share one limit on the memory of their prefetched messages.
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use quorate_proto::v1;
+use quorate_proto::v1::receive_response::Response;
+use tonic::{Status, Streaming};
+
+/// How often a consumer that has stopped reading checks the limit.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// A limit on prefetched messages, for [`ConsumerBuilder::buffer_limit`](super::ConsumerBuilder::buffer_limit).
+pub trait BufferLimit: Send + Sync {
+    /// Whether the consumer may read more from the server. `is_awaited`: the application waits for a response
+    /// that may be behind further messages, and takes none meanwhile.
+    fn has_room(&self, is_awaited: bool) -> bool;
+
+    /// Counts bytes that have arrived. The result is dropped with the last of them.
+    fn charge(&self, bytes: usize) -> Box<dyn Send + Sync>;
+}
+
+struct Charged {
+    message: Bytes,
+    _charge: std::sync::Arc<dyn Send + Sync>,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
+    }
+}
+
+/// The next response. Cancel safe.
+pub(super) async fn read(
+    responses: &mut Streaming<v1::ReceiveResponse>,
+    limit: Option<&dyn BufferLimit>,
+    is_awaited: bool,
+) -> Result<Option<v1::ReceiveResponse>, Status> {
+    let Some(limit) = limit else { return responses.message().await };
+    loop {
+        // Checked at every poll, or each idle consumer could take one more message of any size.
+        let next = poll_fn(|cx| match limit.has_room(is_awaited) {
+            true => responses.poll_next_unpin(cx).map(Some),
+            false => Poll::Ready(None),
+        });
+        let Some(mut next) = next.await else {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        };
+        if let Some(Ok(v1::ReceiveResponse { response: Some(Response::Deliveries(all)) })) = &mut next {
+            let bytes = all.deliveries.iter().map(|one| one.message.len()).sum();
+            let charge = std::sync::Arc::from(limit.charge(bytes));
+            for v1::Delivery { message, .. } in &mut all.deliveries {
+                let _charge = std::sync::Arc::clone(&charge);
+                *message = Bytes::from_owner(Charged { message: std::mem::take(message), _charge });
+            }
+        }
+        return next.transpose();
+    }
+}

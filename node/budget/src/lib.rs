@@ -1,0 +1,217 @@
+//! Memory budgets that no single owner, usually a namespace, can exhaust.
+//!
+//! An owner may hold three times as much as it leaves free. Alone it gets three quarters of the budget, and
+//! each further owner three quarters of the rest. An owner that holds nothing may take whatever is free.
+//! Requests of one owner wait in order, and never behind those of another.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use parking_lot::Mutex;
+
+const HELD_PER_FREE: usize = 3;
+
+/// A number of bytes. Clones share them.
+#[derive(Clone)]
+pub struct Budget(Arc<Mutex<State>>);
+
+/// One owner's access to a budget.
+#[derive(Clone)]
+pub struct Share {
+    budget: Budget,
+    owner: Arc<str>,
+}
+
+/// Holds bytes until it is dropped.
+pub struct Permit {
+    share: Share,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct State {
+    total: usize,
+    used: usize,
+    held: BTreeMap<Arc<str>, usize>,
+    waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
+    last_waiter: u64,
+}
+
+struct Waiter {
+    id: u64,
+    bytes: usize,
+    waker: Waker,
+}
+
+/// A place in an owner's queue, until it is dropped.
+struct Place<'a>(&'a Share, u64);
+
+impl Budget {
+    /// A budget of this many bytes. A larger request counts as all of it.
+    pub fn new(bytes: usize) -> Self {
+        Self(Arc::new(Mutex::new(State { total: bytes, ..State::default() })))
+    }
+
+    /// The access of the owner with this name.
+    pub fn share(&self, owner: impl Into<Arc<str>>) -> Share {
+        Share { budget: self.clone(), owner: owner.into() }
+    }
+
+    /// The bytes that all owners hold.
+    pub fn used(&self) -> usize {
+        self.0.lock().used
+    }
+}
+
+impl State {
+    fn fits(&self, owner: &str, bytes: usize) -> bool {
+        let bytes = bytes.min(self.total);
+        let Some(left) = self.total.checked_sub(self.used + bytes) else { return false };
+        self.held.get(owner).is_none_or(|held| held + bytes <= left.saturating_mul(HELD_PER_FREE))
+    }
+
+    fn take(&mut self, share: &Share, bytes: usize) -> Permit {
+        let bytes = bytes.min(self.total).max(1);
+        self.used += bytes;
+        *self.held.entry(Arc::clone(&share.owner)).or_default() += bytes;
+        Permit { share: share.clone(), bytes }
+    }
+
+    fn wake(&self) {
+        for (owner, queue) in &self.waiting {
+            queue.front().filter(|first| self.fits(owner, first.bytes)).inspect(|it| it.waker.wake_by_ref());
+        }
+    }
+}
+
+impl Share {
+    /// `None` if the bytes do not fit, or earlier requests of this owner wait.
+    pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
+        let mut state = self.budget.0.lock();
+        (!state.waiting.contains_key(&self.owner) && state.fits(&self.owner, bytes))
+            .then(|| state.take(self, bytes))
+    }
+
+    /// Waits until the bytes fit. Cancel safe.
+    pub async fn acquire(&self, bytes: usize) -> Permit {
+        if let Some(permit) = self.try_acquire(bytes) {
+            return permit;
+        }
+        let place = self.join(bytes);
+        poll_fn(|cx| {
+            let mut state = self.budget.0.lock();
+            let fits = state.fits(&self.owner, bytes);
+            let Some(queue) = state.waiting.get_mut(&self.owner) else { return Poll::Pending };
+            match queue.binary_search_by_key(&place.1, |waiter| waiter.id) {
+                Ok(0) if fits => return Poll::Ready(state.take(self, bytes)),
+                Ok(at) => queue[at].waker.clone_from(cx.waker()),
+                Err(_) => {}
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn join(&self, bytes: usize) -> Place<'_> {
+        let mut state = self.budget.0.lock();
+        state.last_waiter += 1;
+        let (id, waker) = (state.last_waiter, Waker::noop().clone());
+        state.waiting.entry(Arc::clone(&self.owner)).or_default().push_back(Waiter { id, bytes, waker });
+        Place(self, id)
+    }
+
+    /// Counts bytes that are in memory already, even beyond the budget. See [`Self::fits`].
+    pub fn charge(&self, bytes: usize) -> Permit {
+        self.budget.0.lock().take(self, bytes)
+    }
+
+    /// Whether the owner may hold this many more bytes.
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.budget.0.lock().fits(&self.owner, bytes)
+    }
+
+    /// Whether any owner waits for the budget.
+    pub fn is_contended(&self) -> bool {
+        !self.budget.0.lock().waiting.is_empty()
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let Self(share, id) = *self;
+        let mut state = share.budget.0.lock();
+        let Some(queue) = state.waiting.get_mut(&share.owner) else { return };
+        if let Ok(at) = queue.binary_search_by_key(&id, |waiter| waiter.id) {
+            queue.remove(at);
+        }
+        if queue.is_empty() {
+            state.waiting.remove(&share.owner);
+        }
+        state.wake();
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.share.budget.0.lock();
+        state.used -= self.bytes;
+        match state.held.get_mut(&self.share.owner) {
+            Some(held) if *held > self.bytes => *held -= self.bytes,
+            _ => drop(state.held.remove(&self.share.owner)),
+        }
+        state.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::poll;
+
+    use super::*;
+
+    fn all(share: &Share) -> Vec<Permit> {
+        std::iter::from_fn(|| share.try_acquire(1)).collect()
+    }
+
+    #[test]
+    fn each_greedy_owner_leaves_a_quarter_of_what_was_free() {
+        let budget = Budget::new(640);
+        let held = ["a", "b", "c"].map(|owner| all(&budget.share(owner)));
+        assert_eq!(held.each_ref().map(Vec::len), [480, 120, 30]);
+        assert!(budget.share("d").try_acquire(11).is_none() && budget.share("d").try_acquire(10).is_some());
+        drop(held);
+        assert!(budget.used() == 0 && budget.0.lock().held.is_empty());
+        assert!(budget.share("a").try_acquire(usize::MAX).is_some());
+    }
+
+    #[tokio::test]
+    async fn requests_wait_behind_those_of_their_own_owner_only() {
+        let budget = Budget::new(100);
+        let (greedy, other) = (budget.share("greedy"), budget.share("other"));
+        let _held = greedy.try_acquire(70);
+        let (mut large, mut small) = (Box::pin(greedy.acquire(20)), pin!(greedy.acquire(1)));
+        assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
+        assert!(other.is_contended() && other.try_acquire(20).is_some());
+        drop(large);
+        assert!(poll!(&mut small).is_ready() && !other.is_contended());
+    }
+
+    #[tokio::test]
+    async fn release_wakes_all_requests_that_fit() {
+        let budget = Budget::new(100);
+        let held = budget.share("a").charge(100);
+        let waiting = ["a", "a", "b"].map(|owner| {
+            let share = budget.share(owner);
+            tokio::spawn(async move { share.acquire(10).await })
+        });
+        tokio::task::yield_now().await;
+        assert!(budget.share("c").is_contended());
+        drop(held);
+        let _permits = futures::future::join_all(waiting).await;
+        assert_eq!(budget.used(), 30);
+    }
+}

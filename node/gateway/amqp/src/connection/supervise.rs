@@ -1,0 +1,65 @@
+//! Keeps a connection counted against its quotas, and ends it if its user is gone or it blocks others.
+
+use std::time::Duration;
+
+use quorate_client::{Error, Occupation, Reason};
+use tokio::time::sleep;
+
+use crate::declare::Vhost;
+use crate::exception::{CONNECTION_FORCED, Exception, NOT_ALLOWED, RESOURCE_ERROR, Result};
+use crate::limits::STALL_TIMEOUT;
+use crate::shared::Shared;
+
+/// The cluster may not have noticed yet that the client's previous connection has ended.
+const QUOTA_RETRY: Duration = Duration::from_millis(100);
+const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
+const OCCUPY_RETRY: Duration = Duration::from_secs(5);
+
+async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
+    vhost.client.with_timeout(OCCUPY_TIMEOUT).namespaces().occupy(&vhost.client.namespace()).await
+}
+
+/// Counts a new connection. `None` if the leader cannot do that now, or is too old for it.
+pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
+    let mut occupied = occupy(vhost).await;
+    if occupied.as_ref().is_err_and(|error| error.reason() == Some(&Reason::QuotaReached)) {
+        sleep(QUOTA_RETRY).await;
+        occupied = occupy(vhost).await;
+    }
+    match occupied {
+        Err(error) if error.reason() == Some(&Reason::QuotaReached) || error.is_out_of_time() => {
+            Err(NOT_ALLOWED.with(format!("access to vhost '{}' refused: {error}", vhost.name)))
+        }
+        other => Ok(other.ok()),
+    }
+}
+
+/// Returns when the credentials no longer admit the connection. A quota closes no open connection.
+pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -> Exception {
+    loop {
+        match occupation {
+            Some(occupation) => futures::future::join(occupation.lost(), sleep(QUOTA_RETRY)).await.1,
+            None => sleep(OCCUPY_RETRY).await,
+        }
+        occupation = match occupy(vhost).await {
+            Err(error)
+                if matches!(error.reason(), Some(Reason::Unauthenticated | Reason::PermissionDenied)) =>
+            {
+                return CONNECTION_FORCED.with(error.to_string());
+            }
+            other => other.ok(),
+        };
+    }
+}
+
+/// Returns when the client has read nothing for a while, and other consumers wait for memory.
+pub(super) async fn stalled(shared: &Shared) -> Exception {
+    let progress = || (*shared.outbox.written().borrow(), shared.outbox.backlog() > 0);
+    loop {
+        let before = progress();
+        sleep(STALL_TIMEOUT).await;
+        if before.1 && progress() == before && shared.memory.do_consumers_wait() {
+            return RESOURCE_ERROR.with("the client does not read, and others wait for memory");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The arguments that the gateway applies itself, to each consumer.
+
+use std::time::Duration;
+
+use quorate_client::DeclaredQueue;
+
+use super::arguments::{Argument, Arguments};
+use super::vhost::{DURABLE_LABEL, POLICY_PREFIX};
+use crate::exception::Result;
+use crate::limits::CONSUMER_TIMEOUT;
+
+#[derive(Clone, Default)]
+pub(crate) struct Consuming {
+    pub(crate) timeout: Duration,
+    pub(crate) with_lease: bool,
+    pub(crate) priority: i32,
+    /// A requeue is a failed attempt.
+    pub(crate) counts_requeues: bool,
+    pub(crate) is_quorum: bool,
+    /// What `x-quorate-on-reject` says: whether to discard.
+    on_reject: Option<bool>,
+    is_amqp_queue: bool,
+    has_dead_letter_exchange: bool,
+    own: Arguments,
+}
+
+impl Consuming {
+    /// From the queue's labels, and the consumer's own arguments.
+    pub(crate) fn of(queue: &DeclaredQueue, own: &Arguments) -> Result<Self> {
+        let sub = queue.info.default_subscription.as_ref();
+        let mut all = Self {
+            timeout: CONSUMER_TIMEOUT,
+            counts_requeues: sub.is_some_and(|sub| sub.max_attempts.is_some()),
+            is_amqp_queue: queue.options.labels.contains_key(DURABLE_LABEL),
+            has_dead_letter_exchange: queue.options.dead_letter.is_some(),
+            own: own.clone(),
+            ..Self::default()
+        };
+        // A policy's labels sort first.
+        for (name, value) in &queue.options.labels {
+            let name = name.strip_prefix(POLICY_PREFIX).unwrap_or(name);
+            all.is_quorum |= name == "x-queue-type" && value == "quorum";
+            all.counts_requeues |= all.is_quorum || name == "x-quorate-backoff";
+            all.apply(Argument { name, value })?;
+        }
+        for one in own.iter() {
+            if one.name == "x-priority" {
+                let priority = one.number(i64::MIN, i64::MAX)?;
+                all.priority = priority.clamp(i32::MIN.into(), i32::MAX.into()) as i32;
+            } else if !all.apply(one)? {
+                one.unknown()?;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Follows a change of the queue's policy or settings.
+    pub(crate) fn refresh(&mut self, queue: &DeclaredQueue) {
+        if let Ok(new) = Self::of(queue, &self.own) {
+            *self = new;
+        }
+    }
+
+    /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.
+    pub(crate) fn discards(&self) -> bool {
+        self.on_reject.unwrap_or(self.is_amqp_queue)
+    }
+
+    /// The same before format version 6, when the gateway has to do it with an acknowledgement.
+    pub(crate) fn acknowledges_rejects(&self) -> bool {
+        self.on_reject == Some(true) && !self.has_dead_letter_exchange
+    }
+
+    /// Whether it is one of these arguments.
+    pub(super) fn apply(&mut self, one: Argument<'_>) -> Result<bool> {
+        match one.name {
+            "x-consumer-timeout" => self.timeout = one.millis(1)?,
+            "x-quorate-lease-headers" => self.with_lease = one.boolean()?,
+            "x-quorate-on-reject" => {
+                self.on_reject = Some(one.one_of(&[("park", false), ("discard", true)])?)
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}

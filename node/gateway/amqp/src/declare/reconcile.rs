@@ -1,0 +1,146 @@
+//! Applies a changed policy to existing queues and exchanges.
+//!
+//! Their labels record their own arguments and those of their last policy. Only what differs between that
+//! policy and the new one is changed, so a setting from `quorate queue update` stays otherwise.
+
+use std::collections::BTreeMap;
+
+use quorate_client::{DeclaredQueue, Exchange, NewQueue, QueueInfo};
+
+use super::arguments::Arguments;
+use super::exchange::ALTERNATE;
+use super::policy::{Applied, Policies, Target};
+use super::queue::{OWNER_LABEL, expiry};
+use super::settings::settings;
+use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost};
+use crate::exception::Result;
+
+type Labels = BTreeMap<String, String>;
+
+/// These cannot change after a queue is created.
+const FIXED: [&str; 5] =
+    ["x-max-priority", "x-queue-type", "x-quorate-key", "x-quorate-order", "x-single-active-consumer"];
+
+/// The labels after `policy` has replaced the last one.
+fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
+    // Another node's file may have had a policy that this one's lacks.
+    if policy.is_none() && !labels.contains_key(STORED_POLICY_LABEL) {
+        return labels.clone();
+    }
+    let changes = |name: &str| match name.strip_prefix(POLICY_PREFIX) {
+        Some(argument) => !FIXED.contains(&argument),
+        None => name == STORED_POLICY_LABEL,
+    };
+    let kept = labels.clone().into_iter().filter(|(name, _)| !changes(name));
+    kept.chain(policy.iter().flat_map(Applied::labels).filter(|(name, _)| changes(name))).collect()
+}
+
+/// The policy's arguments, overridden by the declaration's.
+fn arguments(labels: &Labels) -> Arguments {
+    let named = |(name, value): (&String, &String)| {
+        (name.strip_prefix(POLICY_PREFIX).unwrap_or(name).to_owned(), Some(value.clone()))
+    };
+    let (policy, own): (Vec<_>, Vec<_>) =
+        labels.iter().partition(|(name, _)| name.starts_with(POLICY_PREFIX));
+    Arguments(policy.into_iter().chain(own).map(named).collect())
+}
+
+fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
+    if old != new {
+        *current = new;
+    }
+}
+
+/// Returns whether the queue has changed. `added` are further arguments of its own.
+pub(super) async fn queue(
+    vhost: &Vhost,
+    stored: &Policies,
+    queue: &DeclaredQueue,
+    added: Labels,
+) -> Result<bool> {
+    let (DeclaredQueue { info, options: current, .. }, topology) = (queue, vhost.client.topology());
+    if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) {
+        return Ok(false);
+    }
+    let target = Target::of_queue(current.labels.get("x-queue-type").map(String::as_str));
+    let mut labels = relabelled(&current.labels, vhost.policy(stored, target, &info.name));
+    labels.extend(added);
+    let (old, old_options) = settings(&arguments(&current.labels), true)?;
+    let (new, new_options) = settings(&arguments(&labels), true)?;
+    let (mut options, is_exclusive) = (current.clone(), labels.contains_key(OWNER_LABEL));
+    merge(&mut options.expires, expiry(&old_options, is_exclusive), expiry(&new_options, is_exclusive));
+    merge(&mut options.dead_letter, old_options.dead_letter, new_options.dead_letter);
+    merge(&mut options.id_header, old_options.id_header, new_options.id_header);
+    // Also for a queue from before format version 6.
+    options.ready_limit = new_options.ready_limit;
+    // The dead-letter exchange comes before a limit that drops messages, and the labels last, so that a
+    // failure in between is repaired by the next attempt.
+    let has_new_options = options != *current;
+    if has_new_options {
+        vhost.check(topology.replace_options(&info.name, options.clone()).await)?;
+    }
+    if labels == current.labels {
+        return Ok(has_new_options);
+    }
+    update(vhost, info, old, new).await?;
+    options.labels = labels;
+    vhost.check(topology.replace_options(&info.name, options).await).map(|()| true)
+}
+
+async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -> Result {
+    let mut own = info.settings.clone();
+    merge(&mut own.ttl, old.settings.ttl, new.settings.ttl);
+    merge(&mut own.max_length, old.settings.max_length, new.settings.max_length);
+    merge(&mut own.max_bytes, old.settings.max_bytes, new.settings.max_bytes);
+    merge(&mut own.on_full, old.settings.on_full, new.settings.on_full);
+    merge(&mut own.retain, old.settings.retain, new.settings.retain);
+    let (old, new) = (old.default_subscription, new.default_subscription);
+    if let Some(mut sub) = info.default_subscription.clone().filter(|_| old != new) {
+        merge(&mut sub.backoff, old.backoff, new.backoff);
+        merge(&mut sub.max_attempts, old.max_attempts, new.max_attempts);
+        merge(&mut sub.on_exhausted, old.on_exhausted, new.on_exhausted);
+        sub.on_exhausted = sub.max_attempts.and(sub.on_exhausted);
+        vhost.check(vhost.client.subscriptions(&info.name).update("default", &sub, 0).await)?;
+    }
+    if own != info.settings {
+        vhost.check(vhost.client.queues().update(&info.name, &own, info.revision).await)?;
+    }
+    Ok(())
+}
+
+/// Returns whether the exchange has changed.
+pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchange) -> Result<bool> {
+    let mut new = current.clone();
+    new.labels = relabelled(&current.labels, vhost.policy(stored, Target::Exchanges, &current.name));
+    if !vhost.is_current() || !current.labels.contains_key(DURABLE_LABEL) || new == *current {
+        return Ok(false);
+    }
+    new.alternate = arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
+    vhost.check(vhost.client.topology().replace_exchange(new).await).map(|()| true)
+}
+
+/// Goes through a whole virtual host. Returns how many queues and exchanges have changed.
+pub(super) async fn all(vhost: &Vhost) -> std::result::Result<u64, Vec<String>> {
+    let (client, topology) = (&vhost.client, vhost.client.topology());
+    let listed = async {
+        let lists = (vhost.check(topology.exchanges().await)?, vhost.check(client.queues().list().await)?);
+        Result::Ok((vhost.stored_policies().await?, lists))
+    };
+    let (stored, (exchanges, queues)) = listed.await.map_err(|why| vec![why.to_string()])?;
+    let (mut changed, mut problems) = (0, Vec::new());
+    let mut note = |kind, name: &str, result: Result<bool>| match result {
+        Ok(has_changed) => changed += u64::from(has_changed),
+        Err(why) => problems.push(format!("{}: {why}", vhost.describe(kind, name))),
+    };
+    for one in &exchanges {
+        note("exchange", &one.name, exchange(vhost, &stored, one).await);
+    }
+    for QueueInfo { name, .. } in &queues {
+        let result = async {
+            let Some(found) = vhost.found(topology.queue(name).await)? else { return Ok(false) };
+            queue(vhost, &stored, &found, Labels::new()).await
+        };
+        note("queue", name, result.await);
+    }
+    if problems.is_empty() { Ok(changed) } else { Err(problems) }
+}

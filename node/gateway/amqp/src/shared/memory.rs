@@ -1,0 +1,108 @@
+//! The gateway's memory budgets. Each namespace has a fair share of each.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_budget::{Budget, Permit, Share};
+use quorate_client::BufferLimit;
+
+use crate::limits::{
+    DELIVERY_BUDGET_BYTES, LARGE_BUDGET_BYTES, PREFETCH_BYTES, SMALL_BUDGET_BYTES, SMALL_BYTES_MAX,
+    TRANSACTION_BUDGET_BYTES,
+};
+
+/// A connection that holds less keeps up with its deliveries.
+const KEEPS_UP_BYTES: usize = 1 << 20;
+
+pub(crate) struct Budgets([Budget; 4]);
+
+/// One connection's access to the budgets.
+pub(crate) struct Memory {
+    small: Share,
+    large: Share,
+    pub(crate) transactions: Share,
+    deliveries: Share,
+    /// The connection's own part of `deliveries`.
+    undelivered: Arc<AtomicUsize>,
+}
+
+struct Charge {
+    _permit: Permit,
+    bytes: usize,
+    undelivered: Arc<AtomicUsize>,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        let sizes = [SMALL_BUDGET_BYTES, LARGE_BUDGET_BYTES, TRANSACTION_BUDGET_BYTES, DELIVERY_BUDGET_BYTES];
+        Self(sizes.map(Budget::new))
+    }
+}
+
+impl Budgets {
+    pub(crate) fn of(&self, namespace: &str) -> Memory {
+        let [small, large, transactions, deliveries] = self.0.each_ref().map(|all| all.share(namespace));
+        Memory { small, large, transactions, deliveries, undelivered: Arc::default() }
+    }
+}
+
+impl Memory {
+    /// The budget for a publish of this size.
+    pub(crate) fn publishes(&self, bytes: usize) -> &Share {
+        if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }
+    }
+
+    pub(crate) fn do_publishers_wait(&self) -> bool {
+        self.small.is_contended() || self.large.is_contended()
+    }
+
+    /// Whether connections of this namespace get no deliveries even if they keep up.
+    pub(crate) fn do_consumers_wait(&self) -> bool {
+        !self.deliveries.fits(KEEPS_UP_BYTES)
+    }
+}
+
+impl BufferLimit for Memory {
+    /// The further a connection is behind, the earlier it stops, which leaves memory for the others.
+    fn has_room(&self, is_awaited: bool) -> bool {
+        let own = self.undelivered.load(Ordering::Relaxed);
+        self.deliveries.fits(if is_awaited || own < KEEPS_UP_BYTES {
+            0
+        } else {
+            own + PREFETCH_BYTES as usize
+        })
+    }
+
+    fn charge(&self, bytes: usize) -> Box<dyn Send + Sync> {
+        self.undelivered.fetch_add(bytes, Ordering::Relaxed);
+        Box::new(Charge {
+            _permit: self.deliveries.charge(bytes),
+            bytes,
+            undelivered: Arc::clone(&self.undelivered),
+        })
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.undelivered.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_that_do_not_read_leave_memory_for_those_that_do() {
+        let budgets = Budgets::default();
+        let fill = |memory: Memory| -> Vec<_> {
+            std::iter::from_fn(|| memory.has_room(false).then(|| memory.charge(KEEPS_UP_BYTES))).collect()
+        };
+        let mut held: Vec<_> = (0..10).map(|_| fill(budgets.of("shop"))).collect();
+        assert!(budgets.of("shop").has_room(false) && !budgets.of("shop").do_consumers_wait());
+        held.extend((0..1000).map(|_| fill(budgets.of("shop"))));
+        assert!(held.iter().flatten().count() * KEEPS_UP_BYTES < DELIVERY_BUDGET_BYTES / 5 * 4);
+        assert!(budgets.of("shop").do_consumers_wait() && budgets.of("bank").has_room(false));
+    }
+}

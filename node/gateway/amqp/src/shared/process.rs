@@ -1,0 +1,40 @@
+//! Tells the exclusive queues of this process from those that the node's previous one left behind.
+
+use quorate_client::Random;
+
+use crate::declare::{OWNER_LABEL, Vhost};
+
+pub(crate) struct Process {
+    node: String,
+    id: String,
+    /// Keeps a connection from deleting the queue that another has just declared in place of a stale one.
+    releasing: tokio::sync::Mutex<()>,
+}
+
+impl Process {
+    pub(crate) fn new(node: String, random: &dyn Random) -> Self {
+        Self { node, id: format!("{:016x}", random.next_u64()), releasing: tokio::sync::Mutex::default() }
+    }
+
+    /// The value of [`OWNER_LABEL`] for a connection.
+    pub(super) fn owner(&self, connection: u64) -> String {
+        format!("{}/{}/{connection:016x}", self.node, self.id)
+    }
+
+    pub(super) fn is_stale(&self, owner: &str) -> bool {
+        let mut parts = owner.split('/');
+        !self.node.is_empty()
+            && parts.next() == Some(&self.node)
+            && parts.next().is_some_and(|id| id != self.id)
+    }
+
+    /// Deletes the queue if its owner is stale. If that fails, the queue expires.
+    pub(crate) async fn release(&self, vhost: &Vhost, name: &str) {
+        let (_alone, topology) = (self.releasing.lock().await, vhost.client.topology());
+        let queue = topology.queue(name).await;
+        if queue.is_ok_and(|queue| queue.options.labels.get(OWNER_LABEL).is_some_and(|it| self.is_stale(it)))
+        {
+            drop(topology.remove_queue(name, false, false).await);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The read-only part of RabbitMQ's management API that monitors and autoscalers call, under `/api`.
+
+use axum::Router;
+use axum::extract::{RawPathParams, RawQuery};
+use axum::response::Response;
+use axum::routing::get;
+use quorate_machine::read::{QueueSummary, Stat};
+use quorate_node::service::Context;
+use quorate_node::service::rates::Rates;
+use quorate_terms::names::namespace_of_vhost;
+use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_EXCLUSIVE_LABEL, RABBITMQ_VERSION};
+use regex_lite::RegexBuilder;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::extract::Caller;
+use crate::problem::{Problem, Result};
+use crate::route::Node;
+
+const PAGE_SIZE_DEFAULT: usize = 100;
+/// Queues in a response. More need pagination.
+const QUEUES_MAX: usize = 10_000;
+const REGEX_BYTES_MAX: usize = 64 * 1024;
+
+pub fn routes() -> Router<Node> {
+    let lists = ["/api/queues", "/api/queues/", "/api/queues/{vhost}", "/api/queues/{vhost}/"];
+    let router = lists.into_iter().fold(Router::new(), |router, path| router.route(path, get(list_queues)));
+    router.route("/api/overview", get(overview)).route("/api/queues/{vhost}/{name}", get(show_queue))
+}
+
+/// Other parameters, such as `columns`, only make RabbitMQ's responses smaller.
+#[derive(Deserialize)]
+struct Listing {
+    page: Option<usize>,
+    page_size: Option<usize>,
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    use_regex: bool,
+}
+
+fn parameter<'a>(path: &'a RawPathParams, name: &str) -> Option<&'a str> {
+    path.iter().find(|(key, _)| *key == name).map(|(_, value)| value)
+}
+
+async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
+    Ok(caller.service().admit_another(&caller.context, namespace_of_vhost(vhost).into()).await?)
+}
+
+/// Calls `each` for the visible queues of one virtual host, or of all.
+async fn walk(
+    caller: &Caller,
+    vhost: Option<&str>,
+    mut each: impl FnMut(&Context, &str, &Stat, Rates),
+) -> Result<()> {
+    let (mut names, mut more) = (Vec::from_iter(vhost.map(str::to_owned)), vhost.is_none());
+    while more {
+        let page;
+        (page, more) =
+            caller.service().namespaces(&caller.context, names.last().map_or("", |it| it), 0).await?;
+        names.extend(page.into_iter().map(|one| one.name));
+    }
+    for name in names {
+        let context = enter(caller, &name).await?;
+        let rates = caller.service().current_rates(&context);
+        let visit = |QueueSummary { name, subs }| {
+            if let Some(sub) = subs.iter().find(|sub| sub.name == "default") {
+                each(&context, &name, &sub.stat, rates.of(&name, &sub.name));
+            }
+            true
+        };
+        caller.service().summaries(&context, "", visit).await?;
+    }
+    Ok(())
+}
+
+/// As the gateway counts them: delayed and parked messages wait for no consumer.
+fn ready(stat: &Stat) -> u64 {
+    stat.ready + stat.retrying + stat.unseen
+}
+
+fn totals(ready: u64, unacknowledged: u64) -> Value {
+    json!({ "messages": ready + unacknowledged, "messages_ready": ready, "messages_unacknowledged": unacknowledged })
+}
+
+fn message_stats(rates: Rates) -> Value {
+    json!({
+        "publish_details": { "rate": rates.published },
+        "ack_details": { "rate": rates.acknowledged },
+        "deliver_get_details": { "rate": rates.acknowledged + rates.failed },
+    })
+}
+
+fn queue(context: &Context, name: &str, stat: &Stat, rates: Rates) -> Value {
+    let mut queue = totals(ready(stat), stat.leased);
+    queue["name"] = name.into();
+    queue["vhost"] = if context.namespace() == "default" { "/" } else { context.namespace() }.into();
+    queue["state"] = "running".into();
+    queue["consumers"] = stat.consumers.into();
+    queue["message_bytes"] = stat.bytes.into();
+    queue["message_stats"] = message_stats(rates);
+    queue
+}
+
+async fn overview(caller: Caller) -> Result<Response> {
+    let ([mut queues, mut consumers, mut waiting, mut leased], mut sum) = ([0; 4], Rates::default());
+    let add = |_: &Context, _: &str, stat: &Stat, rates: Rates| {
+        (queues, consumers) = (queues + 1, consumers + u64::from(stat.consumers));
+        (waiting, leased) = (waiting + ready(stat), leased + stat.leased);
+        sum.published += rates.published;
+        sum.acknowledged += rates.acknowledged;
+        sum.failed += rates.failed;
+    };
+    walk(&caller, None, add).await?;
+    caller.large(&json!({
+        "product_name": "Quorate",
+        "product_version": env!("CARGO_PKG_VERSION"),
+        "rabbitmq_version": RABBITMQ_VERSION,
+        "management_version": RABBITMQ_VERSION,
+        "cluster_name": "quorate",
+        "object_totals": { "queues": queues, "consumers": consumers },
+        "queue_totals": totals(waiting, leased),
+        "message_stats": message_stats(sum),
+    }))
+}
+
+async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQuery) -> Result<Response> {
+    let query: Listing =
+        serde_urlencoded::from_str(&query.unwrap_or_default()).map_err(|why| Problem::field("query", why))?;
+    let pattern = if query.use_regex { query.name } else { regex_lite::escape(&query.name) };
+    let pattern = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(REGEX_BYTES_MAX).build();
+    let pattern = pattern.map_err(|why| Problem::field("name", why))?;
+    let size = query.page.map_or(QUEUES_MAX, |_| query.page_size.unwrap_or(PAGE_SIZE_DEFAULT));
+    let (Some(before), 1..=QUEUES_MAX) = (query.page.unwrap_or(1).checked_sub(1), size) else {
+        return Err(Problem::field("page", format!("must be at least 1, and page_size 1 to {QUEUES_MAX}")));
+    };
+    let (mut items, mut total, mut matching) = (Vec::new(), 0, 0_usize);
+    let add = |context: &Context, name: &str, stat: &Stat, rates| {
+        total += 1;
+        if pattern.is_match(name) {
+            items.extend((matching / size == before).then(|| queue(context, name, stat, rates)));
+            matching += 1;
+        }
+    };
+    walk(&caller, parameter(&path, "vhost"), add).await?;
+    match query.page {
+        None if matching > size => Err(Problem::field("page", format!("is required for over {size} queues"))),
+        None => caller.large(&items),
+        Some(page) => caller.large(&json!({
+            "page": page,
+            "page_size": size,
+            "page_count": matching.div_ceil(size),
+            "item_count": items.len(),
+            "filtered_count": matching,
+            "total_count": total,
+            "items": items,
+        })),
+    }
+}
+
+async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
+    let [vhost, name] = ["vhost", "name"].map(|key| parameter(&path, key).unwrap_or_default());
+    let (context, service) = (enter(&caller, vhost).await?, caller.service());
+    let (declared, _) = service.declared_queue(&context, name).await?;
+    let (stat, _) = service.stat(&context, name, String::new()).await?;
+    let mut shown = queue(&context, name, &stat, service.current_rates(&context).of(name, "default"));
+    let labels = &declared.options.labels;
+    let label = |name| labels.iter().find(|label| label.name == name).map(|label| &*label.value);
+    shown["type"] = label("x-queue-type").unwrap_or("classic").into();
+    shown["durable"] = (label(AMQP_DURABLE_LABEL) != Some("false")).into();
+    shown["exclusive"] = label(AMQP_EXCLUSIVE_LABEL).is_some().into();
+    shown["auto_delete"] = declared.options.auto_delete.into();
+    // Labels are text, but programs expect the numbers that they declared.
+    let typed = |text: &str| text.parse::<i64>().map_or_else(|_| Value::from(text), Value::from);
+    let arguments = labels.iter().filter(|label| !label.name.starts_with("amqp."));
+    shown["arguments"] =
+        arguments.map(|it| (it.name.clone(), typed(&it.value))).collect::<Map<_, _>>().into();
+    caller.large(&shown)
+}

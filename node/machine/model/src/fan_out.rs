@@ -1,0 +1,142 @@
+//! Fan-outs that take several entries, in the reference model. Each pending copy carries its own messages.
+
+use prost::Message as _;
+use quorate_machine::command::ForwardOn;
+use quorate_machine::limits::{ENTRY_ROWS, ROWS_PER_COPY, SHARED_BYTES_MIN, TRANSACTION_REACH_MAX};
+use quorate_machine::message::Message;
+use quorate_machine::reply::Refusal;
+use quorate_machine::tables::Blocked;
+
+use crate::forward::Sent;
+use crate::given_up::Unsent;
+use crate::naive::Naive;
+use crate::namespaces::{parts, path};
+
+impl Unsent {
+    /// Whether it is of a client's publish, and no dead letter.
+    pub(crate) fn is_published(&self) -> bool {
+        self.routed.is_some() && self.dead_letter.is_none()
+    }
+
+    /// The same source, with routed messages for a queue.
+    pub(crate) fn routed_to(&self, queue: &str, messages: &[Message]) -> Self {
+        Self { routed: Some((messages.to_vec(), queue.into())), bytes: 0, copy: None, ..self.clone() }
+    }
+}
+
+impl Naive {
+    /// How many queues get a message in the entry that routes it.
+    pub(crate) fn copies_at_once(&self) -> usize {
+        if self.has_outboxes {
+            (self.entry_rows.unwrap_or(ENTRY_ROWS) / ROWS_PER_COPY) as usize
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// Whether a message that reaches so many queues is stored apart from the others of its batch.
+    pub(crate) fn is_shared(&self, message: &Message, queues: usize) -> bool {
+        self.has_outboxes && queues > 1 && message.body.len() >= SHARED_BYTES_MIN
+    }
+
+    /// Leaves published messages for a queue to later entries.
+    pub(crate) fn defer(
+        &mut self,
+        (namespace, name): (&str, &str),
+        messages: &[Message],
+        singly: bool,
+    ) -> Result<(), Refusal> {
+        self.deferred.insert(path(namespace, name));
+        let queue = self.queue(namespace, name)?;
+        let (id, space, pressure) = (queue.id, queue.namespace, queue.pressure.clone());
+        pressure.filter(|_| self.inbound(id) > 0).map_or(Ok(()), Err)?;
+        let of_namespace = Unsent {
+            from: (0, 0, ForwardOn::Unspecified),
+            position: 0,
+            to: path(namespace, ""),
+            namespace: space,
+            owners: Vec::new(),
+            source: String::new(),
+            subscription: String::new(),
+            bytes: 0,
+            routed: None,
+            only: None,
+            singly,
+            is_purged: false,
+            copy: None,
+            dead_letter: None,
+        };
+        self.postpone(of_namespace.routed_to(name, messages), Blocked::Unspecified);
+        Ok(())
+    }
+
+    /// A later batch of a transaction must not overtake what it has deferred.
+    pub(crate) fn unless_deferred(&self, namespace: &str, queue: &str) -> Result<(), Refusal> {
+        let what = "subscriptions that the publishes of a transaction reach";
+        match self.deferred.contains(&path(namespace, queue)) {
+            true => Err(Refusal::LimitReached { what, limit: TRANSACTION_REACH_MAX }),
+            false => Ok(()),
+        }
+    }
+
+    /// Tries a pending copy that is routed already.
+    pub(crate) fn resume(&mut self, one: &Unsent) -> Sent {
+        let (messages, name) = one.routed.clone().expect("it is routed");
+        let found = self.queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
+        let id = found.map(|queue| queue.id);
+        if one.only.is_some() {
+            let id = id.filter(|id| !one.is_published() || *id == one.from.0);
+            return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| self.store(one, (id, &name), &messages));
+        }
+        let mut own = Unsent { only: Some(name.clone()), ..one.clone() };
+        match id {
+            Some(id) if one.is_published() => own.from.0 = id,
+            None if one.is_published() => return Sent::HandedOn,
+            _ => {}
+        }
+        let (mut rest, mut why) = (&messages[..], Blocked::NoQueue);
+        if self.outbox_of(&own).is_some() {
+            why = Blocked::Unspecified;
+        } else if let Some(id) = id {
+            if rest.len() > 1 && !one.singly && self.store(one, (id, &name), rest) == Sent::Stored {
+                return Sent::Stored;
+            }
+            loop {
+                match rest.first().map(|next| self.store(one, (id, &name), std::slice::from_ref(next))) {
+                    None => return Sent::Stored,
+                    Some(Sent::Blocked(blocked)) => break why = blocked,
+                    Some(_) => rest = &rest[1..],
+                }
+            }
+        }
+        for message in rest {
+            let bytes = if one.is_published() { 0 } else { message.encoded_len() as u64 };
+            self.postpone(Unsent { bytes, ..own.routed_to(&name, std::slice::from_ref(message)) }, why);
+        }
+        Sent::HandedOn
+    }
+
+    fn store(&mut self, one: &Unsent, (id, name): (u64, &str), messages: &[Message]) -> Sent {
+        let namespace = parts(&one.to).0;
+        if one.is_published() && self.has_too_many_pending(id) {
+            return Sent::Blocked(Blocked::Full);
+        }
+        match self.deliver((namespace, name), messages) {
+            Ok(placed) => {
+                let last =
+                    self.queues.get_mut(&path(namespace, name)).and_then(|queue| queue.messages.last_mut());
+                last.expect("the copy, or its duplicate").was_forwarded |=
+                    !one.is_published() && !placed[0].duplicate;
+                Sent::Stored
+            }
+            Err(_) if !self.has_outboxes => Sent::Dropped("a queue rejected it"),
+            Err(Refusal::Invalid { .. }) => Sent::Blocked(Blocked::Unsuitable),
+            Err(_) => Sent::Blocked(Blocked::Full),
+        }
+    }
+
+    /// Gives a dead letter to a queue, in an entry before version 6.
+    pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> Sent {
+        self.store(one, (0, name), std::slice::from_ref(copy))
+    }
+}

@@ -1,0 +1,205 @@
+//! The messages that an exchange has routed, in the form in which each of their queues gets them.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::append::{self, Messages};
+use crate::command::Publish;
+use crate::error::Stop;
+use crate::exchanges::options::Adapter;
+use crate::limits::{LONG_ROW_BYTES, SHARED_BYTES_MIN};
+use crate::message::{Message, attributes};
+use crate::reply::PositionRun;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::QueueId;
+use crate::tables::row::{self, Link, Staged, StagedMessage, Unsent};
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+use crate::{quotas, shared};
+
+/// Whoever shares or stages them has to call [`Copies::release`] at the end.
+#[derive(Default)]
+pub(super) struct Copies {
+    namespace: u32,
+    all: Vec<One>,
+    /// The batch in the entry, if they come from one.
+    batch: Bytes,
+    producer: u64,
+    is_dead_letter: bool,
+    /// They were accepted by an earlier command.
+    is_copy: bool,
+    /// The shared row that holds them; 0: none.
+    pub(super) staged: u64,
+}
+
+struct One {
+    /// Without its body, if that is shared.
+    decoded: Message,
+    stored: StagedMessage,
+    /// Where it is in the batch, unless it was changed.
+    offset: Option<usize>,
+}
+
+impl One {
+    fn of(decoded: Message, link: Option<Link>) -> Self {
+        Self {
+            stored: StagedMessage { encoded: decoded.encode_to_vec().into(), link },
+            decoded,
+            offset: None,
+        }
+    }
+}
+
+impl Copies {
+    pub(super) fn of_batch(namespace: u32, batch: Messages<'_>) -> Self {
+        let one = |((decoded, offset), length): ((Message, usize), &u32)| {
+            let encoded = batch.bytes.slice(offset..offset + *length as usize);
+            One { decoded, stored: StagedMessage { encoded, link: None }, offset: Some(offset) }
+        };
+        let all = batch.each().zip(batch.offsets()).zip(batch.lengths).map(one).collect();
+        Self { namespace, all, batch: batch.bytes.clone(), producer: batch.producer, ..Self::default() }
+    }
+
+    /// `queues`: how many get it.
+    pub(super) fn of_dead_letter<S: Store>(
+        tx: &mut Tx<'_, S>,
+        namespace: u32,
+        mut message: Message,
+        queues: usize,
+    ) -> Result<Self, StoreError> {
+        let link = share(tx, namespace, &mut message, queues)?;
+        let all = vec![One::of(message, link)];
+        Ok(Self { namespace, all, is_dead_letter: true, is_copy: true, ..Self::default() })
+    }
+
+    /// Reads the staged messages of a pending row.
+    pub(super) fn load(rows: &impl Read, of: &Unsent) -> Result<Self, StoreError> {
+        let staged: Staged = row::decode(b"staged", shared::read(rows, of.namespace, of.staged)?)?;
+        let one = |stored: StagedMessage| One {
+            decoded: Message::decode(stored.encoded.clone()).unwrap_or_default(),
+            stored,
+            offset: None,
+        };
+        let (all, is_dead_letter) = (staged.messages.into_iter().map(one).collect(), !of.is_published());
+        let Unsent { namespace, staged, .. } = *of;
+        Ok(Self { namespace, all, is_dead_letter, is_copy: true, staged, ..Self::default() })
+    }
+
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Message> {
+        self.all.iter().map(|one| &one.decoded)
+    }
+
+    /// Readies a message of a batch that this many queues get, with the delay that its exchange gives it.
+    pub(super) fn prepare<S: Store>(
+        &mut self,
+        tx: &mut Tx<'_, S>,
+        number: usize,
+        queues: usize,
+        delay_ms: Option<u64>,
+    ) -> Result<(), StoreError> {
+        let message = &mut self.all[number].decoded;
+        // If the quota has no room for the body, each queue refuses the whole message.
+        let fits = queues > 1
+            && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64).is_ok();
+        let link = if fits { share(tx, self.namespace, message, queues)? } else { None };
+        if link.is_some() || delay_ms.is_some() {
+            message.delay_ms = delay_ms.unwrap_or(message.delay_ms);
+            self.all[number] = One::of(std::mem::take(message), link);
+        }
+        Ok(())
+    }
+
+    /// Whether these can be appended in one call. A message with a shared body needs a chunk of its own.
+    pub(super) fn go_together(&self, some: &[u32]) -> bool {
+        some.len() == 1 || some.iter().all(|at| self.all[*at as usize].stored.link.is_none())
+    }
+
+    /// Appends the messages with these ascending indexes, all or none.
+    pub(super) fn append<S: Store>(
+        &self,
+        tx: &mut Tx<'_, S>,
+        id: QueueId,
+        adapter: &Adapter,
+        some: &[u32],
+    ) -> Result<Vec<PositionRun>, Stop> {
+        let each = || some.iter().map(|at| &self.all[*at as usize]);
+        let adapted: Vec<Option<Message>> = each().map(|one| adapter.adapt(&one.decoded)).collect();
+        let first = &self.all[some[0] as usize];
+        let is_slice = (some[some.len() - 1] - some[0]) as usize + 1 == some.len()
+            && each().zip(&adapted).all(|(one, adapted)| one.offset.is_some() && adapted.is_none());
+        let (lengths, bytes) = match first.offset.filter(|_| is_slice) {
+            // A slice of the entry stays in the log, however many queues get it.
+            Some(from) => {
+                let lengths: Vec<u32> = each().map(|one| one.stored.encoded.len() as u32).collect();
+                let to = from + lengths.iter().sum::<u32>() as usize;
+                (lengths, self.batch.slice(from..to))
+            }
+            None => {
+                let encode = |(one, adapted): (&One, &Option<Message>)| {
+                    adapted
+                        .as_ref()
+                        .map_or_else(|| one.stored.encoded.clone(), |own| own.encode_to_vec().into())
+                };
+                let copied = Publish::pack(&each().zip(&adapted).map(encode).collect::<Vec<Bytes>>());
+                tx.rows.work((copied.1.len() / LONG_ROW_BYTES) as u64);
+                copied
+            }
+        };
+        let all =
+            each().zip(&adapted).map(|(one, adapted)| attributes(adapted.as_ref().unwrap_or(&one.decoded)));
+        let messages = Messages {
+            forwarded: self.is_dead_letter,
+            is_copy: self.is_copy,
+            link: first.stored.link,
+            ..Messages::new(&lengths, &bytes, all.fold(0, |all, one| all | one), self.producer)
+        };
+        messages.check_attributes(tx, id)?;
+        Ok(append::plan(tx, id, messages)?.carry_out(tx)?)
+    }
+
+    /// Encoded length of a message, with its body.
+    pub(super) fn length(&self, number: u32) -> u32 {
+        let StagedMessage { encoded, link } = &self.all[number as usize].stored;
+        encoded.len() as u32 + link.map_or(0, Link::omitted)
+    }
+
+    /// What staging them adds to the namespace's bytes, roughly.
+    pub(super) fn unshared_bytes(&self) -> u64 {
+        self.all.iter().map(|one| one.stored.encoded.len() as u64).sum()
+    }
+
+    /// Stores them for later entries, unless they are stored already.
+    pub(super) fn stage<S: Store>(&mut self, tx: &mut Tx<'_, S>) -> Result<u64, StoreError> {
+        if self.staged == 0 {
+            let staged = Staged { messages: self.all.iter().map(|one| one.stored.clone()).collect() };
+            self.staged =
+                shared::create(tx, self.namespace, staged.encode_to_vec().into(), self.bodies().collect())?;
+        }
+        Ok(self.staged)
+    }
+
+    /// From now on, only queues and pending copies keep the shared rows.
+    pub(super) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+        let staged = Some(self.staged).filter(|id| *id != 0);
+        self.bodies().chain(staged).try_for_each(|id| shared::release(tx, self.namespace, id))
+    }
+
+    fn bodies(&self) -> impl Iterator<Item = u64> {
+        self.all.iter().filter_map(|one| Some(one.stored.link?.shared))
+    }
+}
+
+/// Moves a large body that several queues get into a shared row.
+fn share<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    message: &mut Message,
+    queues: usize,
+) -> Result<Option<Link>, StoreError> {
+    if tx.version < OUTBOXES || queues < 2 || message.body.len() < SHARED_BYTES_MIN {
+        return Ok(None);
+    }
+    let body = std::mem::take(&mut message.body);
+    let bytes = body.len() as u32;
+    Ok(Some(Link { shared: shared::create(tx, namespace, body, Vec::new())?, bytes }))
+}

@@ -1,0 +1,153 @@
+//! Continues a fan-out in later entries, when one entry has no room for all of its queues.
+//!
+//! The messages are staged once, and an outbox lists the queues that lack them: that of the source queue for
+//! dead letters, and that of the namespace for publishes. A queue that cannot accept its copies gets an
+//! outbox of its own, so that it does not hold up the others.
+
+use quorate_simpoint::{Bug, planted};
+
+use super::copies::Copies;
+use super::forward::Sent;
+use crate::error::Stop;
+use crate::exchanges::options::Adapter;
+use crate::names::Name;
+use crate::outbox;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::{self, Outbox, Target, Unsent};
+use crate::tables::{Blocked, QueueId, key};
+use crate::tx::Tx;
+
+/// Queues in one pending row, which is written again after each entry that gets to it.
+const TARGETS_PER_ROW: usize = 64;
+
+/// Stands for the fan-outs of a namespace's publishes.
+pub(super) fn of_publishes(namespace: u32) -> Unsent {
+    Unsent { namespace, staged: u64::MAX, ..Unsent::default() }
+}
+
+/// Stands for the fan-out of one of these messages, with their source and without any target yet.
+pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
+    let Unsent { namespace, queue, sub, on, .. } = *of;
+    let (first_position, to, dead_letter) = (of.position(number), of.to.clone(), of.dead_letter.clone());
+    Unsent {
+        namespace,
+        queue,
+        sub,
+        on,
+        first_position,
+        to,
+        dead_letter,
+        staged: u64::MAX,
+        ..Unsent::default()
+    }
+}
+
+/// How many copies of a namespace's publishes wait for their first attempt, and the number of the oldest
+/// fan-out among them.
+pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
+    let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&of_publishes(namespace)))? else {
+        return Ok(None);
+    };
+    let all = key::all_pending(outbox.id);
+    let Some((place, value)) = rows.first(&all, &all.end())? else { return Ok(None) };
+    Ok(Some((outbox.messages, row::decode::<Unsent>(&place, value)?.staged)))
+}
+
+/// Leaves these queues to later entries.
+pub(super) fn defer<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    targets: &[Target],
+) -> Result<(), StoreError> {
+    for some in targets.chunks(TARGETS_PER_ROW) {
+        let row = Unsent { staged: copies.stage(tx)?, targets: some.to_vec(), ..of.clone() };
+        outbox::push(tx, row, Blocked::Unspecified)?;
+    }
+    Ok(())
+}
+
+/// Tries one target of a pending row.
+pub(super) fn resume<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    nth: usize,
+) -> Result<Sent, StoreError> {
+    let target = &of.targets[nth];
+    if of.only.is_empty() {
+        return first_attempt(tx, copies, of, target);
+    }
+    // Another queue of the same name is not bound, so it gets no publish. It does get dead letters.
+    let id = match of.is_published() {
+        true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
+        false => find(&tx.rows, of.namespace, &of.only)?,
+    };
+    id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| store(tx, copies, (of, id), &target.numbers))
+}
+
+/// Gives a queue its copies. Those that it cannot accept move to its own outbox.
+pub(super) fn first_attempt<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &mut Copies,
+    of: &Unsent,
+    Target { queue: name, numbers }: &Target,
+) -> Result<Sent, StoreError> {
+    let id = find(&tx.rows, of.namespace, name)?;
+    let queue = match id {
+        _ if !of.is_published() => of.queue,
+        Some(id) => id.queue,
+        // Its deletion would have removed the copies as well.
+        None => return Ok(Sent::HandedOn),
+    };
+    let mut own = Unsent { queue, only: name.clone(), ..like(of, 0) };
+    let (mut rest, mut sent) = (&numbers[..], Sent::Blocked(Blocked::NoQueue));
+    if outbox::exists(tx, &own)? {
+        sent = Sent::Blocked(Blocked::Unspecified);
+    } else if let Some(id) = id {
+        let together = rest.len() > 1 && copies.go_together(rest);
+        if together && matches!(store(tx, copies, (of, id), rest)?, Sent::Stored) {
+            return Ok(Sent::Stored);
+        }
+        while let [next, later @ ..] = rest {
+            sent = store(tx, copies, (of, id), &[*next])?;
+            if !matches!(sent, Sent::Stored) {
+                break;
+            }
+            rest = later;
+        }
+    }
+    match sent {
+        Sent::Blocked(why) if planted(Bug::BlockedCopyDropped) => Ok(Sent::Dropped(why.as_reason())),
+        Sent::Blocked(why) => {
+            own.staged = copies.stage(tx)?;
+            own.targets = rest.iter().map(|at| Target { queue: String::new(), numbers: vec![*at] }).collect();
+            own.lengths = rest.iter().filter(|_| !of.is_published()).map(|at| copies.length(*at)).collect();
+            outbox::push(tx, own, why).map(|()| Sent::HandedOn)
+        }
+        done => Ok(done),
+    }
+}
+
+fn store<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &Copies,
+    (of, id): (&Unsent, QueueId),
+    numbers: &[u32],
+) -> Result<Sent, StoreError> {
+    // Blocking here passes the queue's backpressure on to the publishers of the exchange.
+    if of.is_published() && outbox::is_full(tx.queue(id)?) {
+        return Ok(Sent::Blocked(Blocked::Full));
+    }
+    let adapter = Adapter::of(tx, id)?;
+    match copies.append(tx, id, &adapter, numbers) {
+        Ok(_) => Ok(Sent::Stored),
+        Err(Stop::Refused(refusal)) => Ok(Sent::refused(&refusal)),
+        Err(Stop::Store(error)) => Err(error),
+    }
+}
+
+fn find(rows: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+    let queue = row::get_u64(rows, &key::queue_name(namespace, Name::stored(name)?))?;
+    Ok(queue.map(|queue| QueueId { namespace, queue }))
+}

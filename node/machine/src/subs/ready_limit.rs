@@ -1,0 +1,235 @@
+//! Length limits that count only ready messages and their bodies, as in RabbitMQ.
+//!
+//! A message that a consumer can take at once must not count, but messages are assigned only at the end of an
+//! entry. So a subscription with waiting consumers drops nothing when a message arrives. If it is still over
+//! its limit after the assignment, it is marked, and trimmed at the start of the next entry.
+
+use bytes::Bytes;
+
+use super::complete::drop_part;
+use super::runs::{self, Run, State};
+use super::scan::end_tail;
+use crate::command::OnFull;
+use crate::error::Stop;
+use crate::limits::FORWARD_ROWS_MIN;
+use crate::reply::Refusal;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::row::Queue;
+use crate::tables::{Key, QueueId, SubId, Table, body_sizes, key};
+use crate::tx::Tx;
+use crate::work::Kind;
+
+/// Waiting consumers whose credit makes room for a publish.
+const CONSUMERS_COUNTED: usize = 64;
+/// Runs that are searched for the oldest ready message of an ordered subscription.
+const RUNS_SEARCHED: usize = 1024;
+
+/// A queue's limits on messages and bytes, if it has any with this effect.
+fn limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
+    let ready = queue.ready_limit.filter(|_| queue.settings.on_full() == on_full)?;
+    let limit = |given, is_zero| match given {
+        0 => u64::MAX,
+        1 if is_zero => 0,
+        given => given,
+    };
+    Some((
+        limit(queue.settings.max_length, ready.zero_length),
+        limit(queue.settings.max_bytes, ready.zero_bytes),
+    ))
+}
+
+/// Records the sizes of a new chunk's bodies, if the queue limits them.
+pub(crate) fn note_sizes<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    first: u64,
+    sizes: impl FnOnce() -> Vec<u32>,
+) -> Result<(), StoreError> {
+    let queue = tx.queue(id)?;
+    if queue.ready_limit.is_none() || queue.settings.max_bytes == 0 {
+        return Ok(());
+    }
+    let (before, sizes) = (queue.body_bytes, sizes());
+    queue.body_bytes += sizes.iter().copied().map(u64::from).sum::<u64>();
+    if queue.body_bytes == before {
+        return Ok(());
+    }
+    tx.rows.insert(&key::body_sizes(id, first), body_sizes::encode(before, &sizes))
+}
+
+// The next two do not count their reads of other queues, because entries of earlier versions made none.
+
+pub(crate) fn forget_sizes<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, first: u64) -> Result<(), StoreError> {
+    let place = key::body_sizes(id, first);
+    let found = if may_have_sizes(tx, id) { tx.rows.uncounted().get(&place)? } else { None };
+    found.map_or(Ok(()), |row| tx.rows.remove(&place, &row))
+}
+
+pub(crate) fn body_bytes<S: Store>(
+    tx: &Tx<'_, S>,
+    id: QueueId,
+    from: u64,
+    to: u64,
+) -> Result<u64, StoreError> {
+    let bytes =
+        if may_have_sizes(tx, id) { body_sizes::total(tx.rows.uncounted(), id, from, to)? } else { 0 };
+    tx.rows.work(if bytes == 0 { 0 } else { 2 });
+    Ok(bytes)
+}
+
+fn may_have_sizes<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> bool {
+    tx.loaded_queue(id).is_none_or(|queue| queue.body_bytes > 0)
+}
+
+/// The number of a subscription's ready messages, and the size of their bodies.
+fn ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreError> {
+    let sub = *tx.sub(id)?;
+    let end = sub.seen_end(tx.queue(id.queue)?.next_position);
+    let bytes = sub.ready_body_bytes + body_bytes(tx, id.queue, sub.cursor, end)?;
+    Ok((sub.returned + sub.queued + end.saturating_sub(sub.cursor), bytes))
+}
+
+/// How many more messages the subscription's consumers would take.
+fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreError> {
+    let (sub, all) = (*tx.sub(id)?, key::of_sub(Table::Waiting, id));
+    let (mut from, mut free) = (all.clone(), 0);
+    for _ in 0..if sub.paused { 0 } else { CONSUMERS_COUNTED.min(sub.waiting as usize) } {
+        let Some((row, _)) = tx.rows.first(&from, &all.end())? else { break };
+        free += tx.consumer(key::last_u64(&row)?)?.free();
+        from = Key::read(&row)?.next();
+    }
+    Ok(free)
+}
+
+/// Refuses messages with bodies of these sizes, if one of them would find a rejecting queue full.
+pub(crate) fn check_room<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    sizes: impl FnOnce() -> Vec<u32>,
+) -> Result<(), Stop> {
+    let Some((max_length, max_bytes)) = limits(tx.queue(queue)?, OnFull::Reject) else { return Ok(()) };
+    let sizes = sizes();
+    let (count, more) = (sizes.len() as u64, sizes.iter().copied().map(u64::from).sum());
+    let (mut longest, mut biggest, mut is_long, mut is_big) = (0, 0, false, false);
+    for sub in tx.queue(queue)?.subs.clone() {
+        let id = SubId { queue, sub };
+        let ((length, bytes), free) = (ready(tx, id)?, free_credit(tx, id)?);
+        (longest, biggest) = (longest.max(length), biggest.max(bytes));
+        // The last message finds the most in front of it.
+        let in_front = (length + count).saturating_sub(1 + free);
+        let needed =
+            if in_front == 0 { sizes.iter().copied().max().unwrap_or(0).into() } else { bytes + more };
+        (is_long, is_big) = (is_long || in_front >= max_length, is_big || needed > max_bytes);
+    }
+    match (is_long, is_big) {
+        (true, _) => {
+            Err(Refusal::QueueFull { what: "messages", holds: longest, more: count, limit: max_length })
+        }
+        (_, true) => Err(Refusal::QueueFull { what: "bytes", holds: biggest, more, limit: max_bytes }),
+        _ => Ok(()),
+    }
+    .map_err(Stop::from)
+}
+
+/// After a publish of so many messages: trims the subscriptions in which no consumer waits.
+pub(crate) fn make_room<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    published: u64,
+) -> Result<(), StoreError> {
+    if limits(tx.queue(queue)?, OnFull::DropOldest).is_none() {
+        return Ok(());
+    }
+    for sub in tx.queue(queue)?.subs.clone() {
+        let id = SubId { queue, sub };
+        if free_credit(tx, id)? > 0 {
+            continue;
+        }
+        let until = tx.until(0);
+        if let (dropped, false) = trim(tx, id, published, until)? {
+            let tail = tx.queue(queue)?.next_position;
+            tx.did(Kind::Trimmed, id, tail, dropped);
+        }
+    }
+    Ok(())
+}
+
+/// At the end of an entry: marks the subscriptions that are over their limit.
+pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    for id in tx.ready_limited_subs() {
+        if surplus(tx, id)?.is_some() {
+            tx.rows.put(&key::over_limit(id), Bytes::new())?;
+        }
+    }
+    Ok(())
+}
+
+/// At the start of an entry: trims the marked subscriptions, as far as there is room.
+pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let (all, until) = (key::all_over_limit(), tx.rows.touched() + tx.room(1).min(FORWARD_ROWS_MIN));
+    while tx.rows.touched() < until
+        && let Some((row, value)) = tx.rows.uncounted().first(&all, &all.end())?
+    {
+        tx.rows.remove(&Key::read(&row)?, &value)?;
+        let id = key::Fields::of(&row).sub()?;
+        if tx.find_sub(id)?.is_some() {
+            let (dropped, _) = trim(tx, id, 1, until)?;
+            tx.did(Kind::Trimmed, id, 0, dropped);
+        }
+    }
+    Ok(())
+}
+
+/// Drops ready messages while the subscription is over its limit: `at_least` in any case, and more until the
+/// entry has touched `until` rows. Returns how many, and whether that was enough.
+fn trim<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    at_least: u64,
+    until: u64,
+) -> Result<(u64, bool), StoreError> {
+    let mut dropped = 0;
+    while let Some((head, count)) = surplus(tx, id)? {
+        if dropped >= at_least && tx.rows.touched() >= until {
+            return Ok((dropped, false));
+        }
+        let end = head.first + count.min(head.count).min(tx.room_in(id)?);
+        end_tail(tx, id, end)?;
+        let run = runs::at(&tx.rows, id, head.first)?
+            .ok_or_else(|| StoreError(format!("{id:?} has no delivery state for message {}", head.first)))?;
+        drop_part(tx, id, &run, head.first, end)?;
+        dropped += end - head.first;
+    }
+    Ok((dropped, true))
+}
+
+/// If the subscription is over its limit: the messages to drop first, and how many at least have to go.
+fn surplus<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
+    let Some((max_length, max_bytes)) = limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
+        return Ok(None);
+    };
+    let (length, bytes) = ready(tx, id)?;
+    let count = length.saturating_sub(max_length).max((bytes > max_bytes).into());
+    Ok(if count == 0 { None } else { head(tx, id)?.map(|head| (head, count)) })
+}
+
+/// The ready messages that are next in line. They may be in the tail, which has no row.
+fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
+    let sub = *tx.sub(id)?;
+    let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
+    if sub.returned + sub.queued > 0 {
+        let mut from = 0;
+        for _ in 0..if sub.is_total() || sub.is_keyed() { RUNS_SEARCHED } else { 0 } {
+            match runs::from(&tx.rows, id, from)? {
+                Some(run) if !is_ready(&run) => from = run.end(),
+                found => return Ok(found),
+            }
+        }
+        let next = runs::first_suspect(&tx.rows, id)?.or(runs::first_ready(&tx.rows, id, 0)?);
+        if let Some(run) = next.filter(is_ready) {
+            return Ok(Some(run));
+        }
+    }
+    let end = sub.seen_end(tx.queue(id.queue)?.next_position);
+    Ok((sub.cursor < end).then(|| Run::fresh(sub.cursor, end - sub.cursor, State::Ready)))
+}

@@ -1,0 +1,135 @@
+//! Tests publishes that reach more queues than one entry can serve, and bodies that queues share.
+
+use prost::Message as _;
+use quorate_machine::check;
+use quorate_machine::command::{
+    CreateQueue, Op, Publish, PublishTo, PutNamespace, Quotas, Tick, Tolerance, Transact,
+};
+use quorate_machine::limits::{
+    BODY_BYTES_MAX, COMMAND_ROWS_MAX, ENTRY_ROWS, FAN_OUT_MAX, OUTBOX_RETRY_MS_MAX, ROUTING_ROWS_MAX,
+    TRANSACTION_REACH_MAX,
+};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::read::{self, Warning};
+use quorate_machine::reply::{Refusal, Reply, Transacted};
+use quorate_machine::tables::{Blocked, Table};
+use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
+
+use crate::both::Both;
+use crate::common::{World, publish};
+use crate::exchanges::bind;
+use crate::outbox::{delete, set_limit, target};
+
+/// Publishes these bodies through an exchange.
+pub fn send(exchange: &str, bodies: &[&str]) -> Op {
+    let headers = vec![Header { name: EXCHANGE_HEADER.into(), value: exchange.to_owned().into() }];
+    let message = |body: &&str| {
+        Message { body: (*body).to_owned().into(), headers: headers.clone(), ..Message::default() }
+            .encode_to_vec()
+    };
+    let (lengths, messages) = Publish::pack(&bodies.iter().map(message).collect::<Vec<_>>());
+    let publish = vec![PublishTo { queue: EXCHANGES.into(), lengths, messages, attributes: 0 }];
+    Op::Transact(Transact { publish, tolerance: Tolerance::Rejected.into(), ..Transact::default() })
+}
+
+fn bound(name: &str) -> [Op; 2] {
+    [
+        Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() }),
+        bind("amq.fanout", name, ""),
+    ]
+}
+
+fn world(queues: u64) -> World {
+    let mut world = World { unchecked: true, ..World::new() };
+    assert!(
+        world
+            .entry((0..queues).flat_map(|number| bound(&format!("q{number}"))).collect())
+            .iter()
+            .all(Result::is_ok)
+    );
+    world
+}
+
+fn sent(world: &mut World, bodies: &[&str]) -> Transacted {
+    let reply = world.one(send("amq.fanout", bodies));
+    let Ok(Reply::Transacted(done)) = reply else { panic!("{reply:?}") };
+    assert!(world.rows() < COMMAND_ROWS_MAX + ROUTING_ROWS_MAX, "{} rows", world.rows());
+    done
+}
+
+/// Ticks until the fan-out is through.
+fn finish(world: &mut World, done: &Transacted) {
+    while read::is_fanning_out(&world.store, "default", done.fan_out).expect("it exists") {
+        world.after(1).tick();
+        assert!(world.rows() < 2 * ENTRY_ROWS, "{} rows", world.rows());
+    }
+}
+
+fn length(world: &World, queue: &str) -> u64 {
+    read::stat(&world.store, "default", queue, "").expect("it exists").length
+}
+
+#[test]
+fn largest_body_reaches_the_most_queues_in_bounded_steps_and_is_stored_once() {
+    let (world, body) = (&mut world(FAN_OUT_MAX), "x".repeat(BODY_BYTES_MAX));
+    let refused = world.entry(bound("one more").into()).pop();
+    assert!(matches!(refused, Some(Err(Refusal::LimitReached { limit: FAN_OUT_MAX, .. }))), "{refused:?}");
+    let quotas = Some(Quotas { bytes: 20 << 20, ..Quotas::default() });
+    world
+        .one(Op::PutNamespace(PutNamespace { name: "default".into(), revision: 1, quotas }))
+        .expect("a quota");
+    let done = sent(world, &[&body]);
+    assert!(done.fan_out != 0 && done.rejected.is_empty());
+    finish(world, &done);
+    assert!((0..FAN_OUT_MAX).all(|number| length(world, &format!("q{number}")) == 1));
+    let (last, _) = read::peek(&world.store, "default", "q9999", "", 0, 0, None).expect("it exists");
+    assert!(Message::decode(last[0].message.clone()).expect("a message").body == body);
+}
+
+#[test]
+fn small_fan_out_is_stored_in_the_entry_of_its_publish() {
+    let done = sent(&mut world(TRANSACTION_REACH_MAX), &["a"]);
+    assert_eq!((done.published.len() as u64, done.fan_out), (TRANSACTION_REACH_MAX, 0));
+}
+
+#[test]
+fn full_queue_of_a_large_fan_out_keeps_its_copies_in_order_and_refuses_later_ones() {
+    let world = &mut world(TRANSACTION_REACH_MAX);
+    world.entry(vec![target("z", 1), bind("amq.fanout", "z", "")]);
+    let done = sent(world, &["a", "b", "c"]);
+    finish(world, &done);
+    let warnings = read::warnings(&world.store, "default", "z").expect("it exists");
+    assert_eq!(warnings, [Warning::CopiesBlocked("queue z".into(), 2, Blocked::Full)]);
+    world.one(set_limit("z", 9)).expect("it exists");
+    assert_eq!(sent(world, &["d"]).rejected, [0]);
+    assert!(matches!(
+        world.one(Op::Publish(publish("z", (0, 0), 0, &["e"]))),
+        Err(Refusal::CopiesPending { .. })
+    ));
+    world.after(OUTBOX_RETRY_MS_MAX).tick();
+    assert_eq!((length(world, "q0"), length(world, "z")), (4, 3));
+    check::check(&world.store).expect("the state is sound");
+}
+
+#[test]
+fn shared_body_is_deleted_with_its_last_queue() {
+    let (mut both, body) = (Both::with(["a", "b"].into_iter().flat_map(bound)), "x".repeat(100_000));
+    both.run(send("amq.fanout", &["1", &body, "2"]));
+    assert!(read::namespace(&both.store, "default").expect("it exists").bytes < 101_000);
+    both.run(delete("a"));
+    both.run(Op::Tick(Tick {}));
+    assert_eq!(both.bodies("b"), format!("1{body}2"));
+    both.run(delete("b"));
+    both.run(Op::Tick(Tick {}));
+    assert!([Table::Body, Table::Link, Table::Pin].iter().all(|table| both.is_empty(*table)));
+}
+
+#[test]
+fn entry_postpones_further_routing_of_a_namespace_that_has_used_its_budget() {
+    let world = &mut world(TRANSACTION_REACH_MAX);
+    let plain = Op::Publish(publish("q0", (0, 0), 0, &["x"]));
+    let mut replies = world.entry(vec![send("amq.fanout", &["a"]); 40].into_iter().chain([plain]).collect());
+    assert!(world.rows() < COMMAND_ROWS_MAX + ENTRY_ROWS, "{} rows", world.rows());
+    assert!(replies.pop().is_some_and(|reply| reply.is_ok()) && replies[0].is_ok());
+    assert_eq!(replies[39], Err(Refusal::Postponed));
+}

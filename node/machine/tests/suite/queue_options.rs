@@ -1,0 +1,117 @@
+//! Tests the queue and consumer options that give AMQP arguments their meaning.
+
+use quorate_machine::command::{
+    Attach, CreateQueue, DeclareQueue, Detach, OnFull, Op, Outcome, QueueOptions, QueueSettings, ReadyLimit,
+};
+use quorate_machine::reply::{Attached, Refusal, Reply};
+
+use crate::common::{World, holder, positions, publish};
+
+fn world(queue: QueueSettings, options: QueueOptions) -> World {
+    let (mut world, create) =
+        (World::new(), CreateQueue { name: "jobs".into(), queue, ..CreateQueue::default() });
+    world.one(Op::DeclareQueue(DeclareQueue { create, options, replace: false })).expect("the name is free");
+    world
+}
+
+fn limited(max_length: u64, max_bytes: u64, on_full: OnFull) -> World {
+    let ready_limit = Some(ReadyLimit { zero_length: max_length == 0 && max_bytes == 0, zero_bytes: false });
+    let max_length = if max_bytes == 0 { max_length.max(1) } else { max_length };
+    let queue = QueueSettings { max_length, max_bytes, on_full: on_full.into(), ..QueueSettings::default() };
+    world(queue, QueueOptions { ready_limit, ..QueueOptions::default() })
+}
+
+fn attach(world: &mut World, name: u8, credit: u32, (priority, discards): (i32, bool)) -> Attached {
+    let attach = Attach {
+        queue: "jobs".into(),
+        session: holder(name),
+        credit,
+        priority,
+        discards,
+        ..Attach::default()
+    };
+    let Ok(Reply::Attached(attached)) = world.one(Op::Attach(attach)) else { panic!("it was refused") };
+    attached
+}
+
+fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
+    world.one(Op::Publish(publish("jobs", (0, 0), 0, bodies)))
+}
+
+#[test]
+fn length_limit_drops_neither_held_messages_nor_those_that_a_consumer_can_take() {
+    let world = &mut limited(2, 0, OnFull::DropOldest);
+    world.attach(1, 3);
+    world.publish(&["x"; 7]);
+    assert_eq!(positions(&world.got()), [1, 2, 3]);
+    world.tick();
+    world.publish(&["x"]);
+    let stat = world.stat();
+    assert_eq!((stat.leased, stat.ready, stat.counts.dropped), (3, 2, 3));
+}
+
+#[test]
+fn limit_of_zero_keeps_only_what_is_delivered_at_once() {
+    let world = &mut limited(0, 0, OnFull::DropOldest);
+    world.publish(&["a"]);
+    world.attach(1, 1);
+    world.publish(&["b"]);
+    assert_eq!((positions(&world.got()), world.stat().counts.dropped), (vec![2], 1));
+}
+
+#[test]
+fn parked_and_held_messages_do_not_fill_a_rejecting_queue() {
+    let world = &mut limited(1, 0, OnFull::Reject);
+    world.attach(1, 2);
+    world.publish(&["a", "b", "c"]);
+    let first = world.got()[0];
+    assert!(matches!(offer(world, &["d"]), Err(Refusal::QueueFull { holds: 1, .. })));
+    world.settle_one(first, Outcome::Park);
+    offer(world, &["d"]).expect("nothing is ready");
+}
+
+#[test]
+fn byte_limit_counts_only_bodies() {
+    for on_full in [OnFull::DropOldest, OnFull::Reject] {
+        let world = &mut limited(0, 1000, on_full);
+        (0..101).for_each(|_| drop(offer(world, &["0123456789"])));
+        assert_eq!(world.stat().length, 100);
+    }
+}
+
+#[test]
+fn single_active_consumer_gets_only_the_requeued_message_again_and_is_replaced_when_it_leaves() {
+    let world =
+        &mut world(QueueSettings::default(), QueueOptions { single_active: true, ..QueueOptions::default() });
+    let (first, second) = (world.attach(1, 3), world.attach(2, 9));
+    world.publish(&["x"; 4]);
+    let got = world.got();
+    assert!(got.len() == 3 && got.iter().all(|one| one.consumer == first.consumer));
+    world.settle_one(got[0], Outcome::Release);
+    assert_eq!((positions(&world.got()), world.lost()), (vec![1], vec![]));
+    world
+        .one(Op::Detach(Detach { consumer: first.consumer, generation: 1, died: false }))
+        .expect("it is attached");
+    assert!(world.got().len() == 4 && world.got().iter().all(|one| one.consumer == second.consumer));
+}
+
+#[test]
+fn consumer_of_lower_priority_gets_only_what_the_others_have_no_credit_for() {
+    let world = &mut world(QueueSettings::default(), QueueOptions::default());
+    let low = attach(world, 1, 9, (-1, false));
+    attach(world, 2, 3, (0, false));
+    world.publish(&["x"; 4]);
+    let of_low: Vec<_> = world.got().into_iter().filter(|one| one.consumer == low.consumer).collect();
+    assert_eq!(positions(&of_low), [4]);
+}
+
+#[test]
+fn only_a_discarding_consumer_removes_what_it_parks() {
+    for (discards, left) in [(true, 0), (false, 1)] {
+        let world = &mut world(QueueSettings::default(), QueueOptions::default());
+        attach(world, 1, 1, (0, discards));
+        world.publish(&["x"]);
+        world.settle_one(world.got()[0], Outcome::Park);
+        assert_eq!(world.stat().parked, left);
+    }
+}

@@ -1,0 +1,64 @@
+//! Completes transactions that publish through exchanges. An entry routes only so much for one namespace, so
+//! a transaction may be postponed, or leave copies to later entries.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_machine::command::{Measured, Transact};
+use quorate_machine::read;
+use quorate_machine::reply::{Refusal, Transacted};
+
+use super::error::CommandError;
+use super::{Context, Service};
+
+const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
+const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The postponed transactions of a namespace take turns, so that each is proposed about twice.
+#[derive(Default)]
+pub(super) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
+
+impl Turns {
+    fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.0.lock();
+        all.retain(|_, turn| turn.strong_count() > 0);
+        let turn = all.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(namespace.into(), Arc::downgrade(&turn));
+        turn
+    }
+}
+
+impl Service {
+    /// Proposes a postponed transaction until an entry takes it. `cost` is its size in memory.
+    pub(super) async fn propose_postponed(
+        &self,
+        context: &Context,
+        command: Measured,
+        cost: usize,
+    ) -> Result<Transacted, CommandError> {
+        let turn = self.0.turns.of(context.namespace());
+        loop {
+            let room = self.admission().room(context.owner(), cost).await?;
+            let _turn = turn.lock().await;
+            match self.propose_with::<Transact>(context, command.clone(), room).await {
+                Err(CommandError::Refused(Refusal::Postponed)) => {}
+                done => return done,
+            }
+        }
+    }
+
+    /// Waits until every queue with space has its copy, so that a read after the confirmation finds it.
+    pub(super) async fn await_fan_out(&self, context: &Context, fan_out: u64) -> Result<(), CommandError> {
+        let (shard, deadline) = (self.shard(context)?, tokio::time::Instant::now() + FAN_OUT_TIMEOUT);
+        // The only refusal is that the namespace is gone.
+        while read::is_fanning_out(&shard.state().read(), context.namespace(), fan_out).unwrap_or(false) {
+            if shard.check_leader().is_err() || self.is_stopping() || tokio::time::Instant::now() > deadline {
+                return Err(CommandError::Unknown);
+            }
+            tokio::time::sleep(FAN_OUT_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
