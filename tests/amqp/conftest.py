@@ -32,6 +32,12 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.fixture(scope="session")
+def trio() -> Iterator[Cluster]:
+    with running(3) as cluster:
+        yield cluster
+
+
 @pytest.fixture
 def node(cluster: Cluster) -> Any:
     return cluster.nodes[0]

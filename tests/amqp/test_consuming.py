@@ -4,7 +4,7 @@ import pytest
 from conformance.harness.common import until
 from pika.spec import Queue
 
-from harness.client import bodies, refused
+from harness.client import bodies, refused, x
 from harness.wire import method
 
 REPLY_TO = "amq.rabbitmq.reply-to"
@@ -33,6 +33,22 @@ def test_prefetch_bounds_unacknowledged_deliveries(client, queue, shared):
     client.channel.basic_ack(2, multiple=True)
     assert bodies(client.wait(inbox, 4)) == "abcd"
     assert client.ready(queue) == 1
+
+
+def test_a_channel_at_its_prefetch_leaves_messages_to_others(client, connect):
+    client.channel.basic_qos(prefetch_count=1, global_qos=True)
+    first, second, idle = client.queue(), client.queue(), connect()
+    inbox, _ = client.consume(first), client.consume(second)
+    client.publish(first, "a")
+    client.wait(inbox)
+    client.publish(second, "b")
+    assert bodies(idle.wait(idle.consume(second))) == "b"
+
+
+def test_get_does_not_use_up_the_prefetch_of_a_channel(client, queue):
+    client.channel.basic_qos(prefetch_count=1, global_qos=True)
+    client.get(queue)
+    assert bodies(client.wait(client.consume(queue))) == "b"
 
 
 def test_each_consumer_has_its_own_prefetch(client, queue):
@@ -92,6 +108,32 @@ def test_priorities_are_capped_at_the_maximum(client):
     for body, priority in zip("abcde", [None, 10, 20, 255, 11], strict=True):
         client.publish(queue, body, priority=priority)
     assert client.drain(queue) == "cdeba"
+
+
+def test_a_quorum_queue_has_two_priorities(client):
+    queue = client.queue(queue_type="quorum")
+    for body, priority in zip("abcde", [None, 4, 1, 5, 9], strict=True):
+        client.publish(queue, body, priority=priority)
+    assert client.drain(queue) == "deabc"
+
+
+def test_a_consumer_gets_only_what_those_of_higher_priority_cannot_take(client):
+    queue = client.queue()
+    client.channel.basic_qos(prefetch_count=2)
+    low, high, normal = (client.consume(queue, arguments=x(priority=it)) for it in (-1, 5, 0))
+    client.publish(queue, "abcde")
+    client.wait(low)
+    assert [bodies(client.wait(high, 2)), bodies(client.wait(normal, 2)), bodies(low)] == ["ab", "cd", "e"]
+
+
+def test_a_single_active_consumer_gets_only_the_requeued_message_again(client):
+    client.publish(queue := client.queue(single_active_consumer=True), "abc")
+    inbox = client.wait(client.consume(queue), 3)
+    client.channel.basic_nack(1)
+    client.wait(inbox, 4)
+    client.channel.basic_ack(4, multiple=True)
+    client.publish(queue, "d")
+    assert bodies(client.wait(inbox, 5)) == "abcad"
 
 
 def test_a_single_active_consumer_gets_everything_until_it_leaves(client, connect):

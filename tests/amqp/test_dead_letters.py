@@ -5,6 +5,8 @@ from datetime import datetime
 import pytest
 from conformance.harness.common import pick, until
 
+from harness.client import bodies, x
+
 
 @pytest.fixture
 def dead(client):
@@ -61,9 +63,56 @@ def test_a_length_limit_drops_the_oldest(client, source, dead):
     assert client.drain(queue) == "bc"
 
 
-def test_a_delivery_limit_ends_redelivery(client, source, dead):
-    client.publish(queue := source(queue_type="quorum", delivery_limit=2), "a")
-    for count in range(3):
+def test_a_length_limit_spares_what_is_held(client, connect):
+    queue, worker = client.queue(max_length=2), connect()
+    client.publish(queue, "ab")
+    assert bodies([worker.get(queue), worker.get(queue)]) == "ab"
+    client.publish(queue, "c")
+    worker.channel.basic_ack(2)
+    worker.close()
+    assert client.drain(queue) == "ac"
+
+
+def test_a_byte_limit_counts_only_bodies(client):
+    client.publish(queue := client.queue(max_length_bytes=3), "abcd", message_id="m" * 36)
+    assert client.drain(queue) == "bcd"
+
+
+@pytest.mark.parametrize("limit", ["max_length", "max_length_bytes"])
+def test_a_limit_of_zero_keeps_only_what_a_consumer_takes_at_once(client, source, dead, limit):
+    client.publish(queue := source(**{limit: 0}), "a")
+    assert deaths(client.next(dead)) == [(queue, "maxlen", 1)]
+    inbox = client.consume(queue)
+    client.publish(queue, "b")
+    assert bodies(client.wait(inbox)) == "b"
+
+
+@pytest.mark.parametrize("strategy", ["at-most-once", "at-least-once"])
+def test_dead_letters_wait_in_order_for_a_full_queue(client, strategy):
+    dead = client.queue(max_length=1, overflow="reject-publish")
+    queue = client.queue(dead_letter_exchange="", dead_letter_routing_key=dead, dead_letter_strategy=strategy)
+    client.publish(queue, "abc")
+    for _ in range(3):
+        client.reject(queue)
+    assert client.ready(queue) == 0
+    assert bodies(client.wait(client.consume(dead, auto_ack=True), 3)) == "abc"
+
+
+def test_a_binding_matches_the_death_headers(client):
+    exchange = client.exchange("headers")
+    expired, rejected = (
+        client.bound(exchange, arguments=x(match="all-with-x", first_death_reason=reason))
+        for reason in ("expired", "rejected")
+    )
+    client.publish(queue := client.queue(dead_letter_exchange=exchange), "a")
+    client.reject(queue)
+    assert (client.next(rejected).body, client.ready(expired)) == ("a", 0)
+
+
+@pytest.mark.parametrize(("arguments", "limit"), [({"delivery_limit": 2}, 2), ({}, 20)])
+def test_a_delivery_limit_ends_redelivery(client, source, dead, arguments, limit):
+    client.publish(queue := source(queue_type="quorum", **arguments), "a")
+    for count in range(limit + 1):
         message = client.next(queue)
         assert (message.properties.headers or {}).get("x-delivery-count", 0) == count
         client.channel.basic_reject(message.tag)

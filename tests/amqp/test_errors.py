@@ -3,6 +3,7 @@
 import pytest
 from pika.spec import Basic, Channel, Confirm, Connection, Exchange, Queue, Tx
 
+from harness.broker import output, quorate
 from harness.client import refused, unique, x
 from harness.wire import header, method, publish
 
@@ -101,7 +102,7 @@ def test_removing_what_is_absent_succeeds(client):
     client.channel.queue_unbind(client.queue(), "amq.direct", "absent")
 
 
-BAD = x(message_ttl=-1, expires=0, max_length="many", overflow="spill", max_priority=256, unheard_of=1)
+BAD = x(message_ttl=-1, expires=0, max_length="many", overflow="spill", max_priority=256, quorate_odd=1)
 BAD |= x(dead_letter_routing_key="no exchange", quorate_order="random", quorate_backoff="soon")
 
 
@@ -116,9 +117,10 @@ def test_a_bad_queue_argument_is_named_and_creates_nothing(client, name):
 UNSUPPORTED = {
     "stream": Queue.Declare(queue="stream", durable=True, arguments=x(queue_type="stream")),
     "x-consistent-hash": Exchange.Declare(exchange="hash", type="x-consistent-hash"),
-    "x-unheard-of": Exchange.Declare(exchange="odd", arguments=x(unheard_of=1)),
-    "x-priority": Basic.Consume(arguments=x(priority=5)),
-    "x-stream-offset": Basic.Consume(arguments=x(stream_offset="first")),
+    "x-delayed-type": Exchange.Declare(exchange="late", type="x-delayed-message"),
+    "x-quorate-odd": Exchange.Declare(exchange="odd", arguments=x(quorate_odd=1)),
+    "x-quorate-even": Basic.Consume(arguments=x(quorate_even=1)),
+    "reject-publish-dlx": Queue.Declare(queue="full", arguments=x(overflow="reject-publish-dlx")),
 }
 
 
@@ -127,6 +129,26 @@ def test_an_unsupported_feature_is_named(wire, name):
     wire.open().call(Queue.Declare(exclusive=True))
     wire.send(method(UNSUPPORTED[name]))
     assert name in wire.expect((Channel.Close, Connection.Close)).reply_text
+
+
+ACCEPTED = {
+    "queue argument": lambda it: it.queue(description="text"),
+    "exchange argument": lambda it: it.exchange("direct", arguments=x(ha_policy="all")),
+    "consumer argument": lambda it: it.consume(it.queue(), arguments=x(unheard_of=1)),
+    "added consumer timeout": lambda it: it.queue(it.queue(), consumer_timeout=3_600_000),
+}
+
+
+@pytest.mark.parametrize("name", ACCEPTED)
+def test_an_argument_that_rabbitmq_ignores_is_accepted(client, name):
+    ACCEPTED[name](client)
+
+
+def test_the_server_has_a_version_that_rabbitmq_clients_accept(wire):
+    wire.login()
+    properties = wire.start.server_properties
+    assert (properties["product"], properties["version"]) == ("Quorate", "4.2.0")
+    assert properties["quorate_version"] in output(quorate("--version"))
 
 
 def test_frames_after_a_close_do_not_reset_the_socket(wire):

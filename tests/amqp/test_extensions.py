@@ -48,14 +48,14 @@ def test_a_backoff_delays_a_requeued_message(client):
 @pytest.mark.parametrize(
     ("arguments", "parked"),
     [
-        ({}, 1),
-        ({"quorate_on_reject": "discard"}, 0),
+        ({}, 0),
+        ({"quorate_on_reject": "park"}, 1),
         ({"dead_letter_exchange": "amq.direct"}, 0),
         ({"delivery_limit": 0}, 1),
         ({"delivery_limit": 0, "quorate_on_exhausted": "discard"}, 0),
     ],
 )
-def test_a_failed_message_is_parked_by_default(cluster, client, arguments, parked):
+def test_a_rejected_message_is_dropped_and_an_exhausted_one_is_parked(cluster, client, arguments, parked):
     client.publish(queue := client.queue(**arguments), "a")
     client.channel.basic_reject(client.get(queue).tag, requeue="delivery_limit" in arguments)
     assert client.ready(queue) == 0
@@ -96,3 +96,9 @@ def test_an_amqp_client_receives_from_a_native_queue(cluster, node, client):
     assert "billing" in node.cli("consumers", queue.name)
     client.channel.basic_ack(message.tag)
     queue.reaches(acknowledged=1)
+
+
+def test_a_native_queue_parks_a_rejected_message(cluster, client):
+    client.publish(queue := Queue(cluster).name, "a")
+    client.reject(queue)
+    until("the parked message", lambda: stats(cluster, queue)["parked"] == 1)

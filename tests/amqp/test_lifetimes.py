@@ -1,10 +1,13 @@
 """Queues that delete themselves."""
 
+from contextlib import closing
+
 import pytest
 from conformance.harness.common import until
 from pika.spec import Basic, Queue
 
-from harness.client import refused, unique
+from harness.broker import running
+from harness.client import Client, refused, unique
 
 
 def test_an_exclusive_queue_belongs_to_its_connection(client, connect):
@@ -32,6 +35,20 @@ def test_a_lost_socket_deletes_its_queue_and_requeues_its_deliveries(client, wir
     wire.close()
     until("the deletion", lambda: not client.exists(own))
     assert client.next(shared).method.redelivered
+
+
+def test_a_restarted_node_releases_its_exclusive_queues():
+    with running(1) as cluster:
+        [node] = cluster.nodes
+        with closing(Client(node.port)) as owner:
+            owner.channel.queue_declare("replies", exclusive=True)
+            owner.consume("replies")
+            node.kill()
+        cluster.heal()
+        with closing(Client(node.port)) as owner:
+            owner.channel.queue_declare("replies", exclusive=True)
+            owner.publish("replies", "a")
+            assert owner.wait(owner.consume("replies", exclusive=True))[0].body == "a"
 
 
 def test_an_auto_delete_queue_ends_with_its_last_consumer(client):

@@ -4,8 +4,8 @@ from datetime import datetime, timezone
 from decimal import Decimal
 
 import pytest
-from pika.exceptions import NackError
-from pika.spec import Basic, Confirm, Connection, Queue, Tx
+from pika.exceptions import NackError, UnroutableError
+from pika.spec import Basic, BasicProperties, Confirm, Connection, Queue, Tx
 
 from harness.client import refused, unique
 from harness.wire import method, publish
@@ -32,6 +32,32 @@ def test_a_full_queue_nacks_until_it_has_room(client, limit):
     assert set(client.drain(queue)) == set("ab")
     client.publish(queue, "d")
     assert client.drain(queue) == "d"
+
+
+@pytest.mark.parametrize("arguments", [{}, {"quorate_on_reject": "park"}])
+def test_rejected_messages_do_not_fill_a_queue(client, arguments):
+    queue = client.queue(max_length=1, overflow="reject-publish", **arguments)
+    for body in "abc":
+        client.publish(queue, body)
+        client.reject(queue)
+
+
+def test_a_limit_of_zero_nacks_without_a_consumer(client):
+    with pytest.raises(NackError):
+        client.publish(client.queue(max_length=0, overflow="reject-publish"), "a")
+
+
+def test_a_returned_message_lacks_bcc(client):
+    with pytest.raises(UnroutableError) as caught:
+        client.channel.basic_publish(
+            "", "nowhere", "a", BasicProperties(headers={"BCC": ["b"], "n": 1}), True
+        )
+    assert caught.value.messages[0].properties.headers == {"n": 1}
+
+
+def test_a_header_can_hold_a_stack_trace(client):
+    client.publish(queue := client.queue(), "a", headers=(headers := {"trace": "t" * 100_000}))
+    assert client.get(queue).properties.headers == headers
 
 
 def test_pipelined_messages_fill_a_queue_and_only_the_rest_are_nacked(client, wire):

@@ -1,8 +1,10 @@
 """Exchanges and bindings."""
 
+import time
+
 import pytest
 
-from harness.client import refused
+from harness.client import refused, x
 
 
 def test_a_direct_exchange_compares_keys_literally(client):
@@ -42,6 +44,39 @@ def test_a_headers_exchange_matches_values(client, mode, expected):
     assert client.drain(queue) == expected
 
 
+def test_a_headers_exchange_sees_all_headers(client):
+    queue = client.bound(exchange := client.exchange("headers"), arguments={"tenant": "a"})
+    for tenant in "ab":
+        client.publish("", tenant, exchange, headers={f"h{n}": n for n in range(70)} | {"tenant": tenant})
+    assert client.drain(queue) == "a"
+
+
+def test_all_arguments_identify_a_binding(client):
+    queue = client.bound(exchange := client.exchange("direct"), "key", x(owner="a"))
+    client.channel.queue_bind(queue, exchange, "key", x(owner="b"))
+    for owner in "ab":
+        client.publish("key", owner, exchange)
+        client.channel.queue_unbind(queue, exchange, "key", x(owner=owner))
+    client.publish("key", "c", exchange)
+    assert client.drain(queue) == "ab"
+
+
+def test_a_delayed_exchange_holds_messages_for_their_delay(client):
+    exchange = client.exchange("x-delayed-message", arguments=x(delayed_type="topic"))
+    queue, start = client.bound(exchange, "a.*"), time.monotonic()
+    client.publish("a.b", "a", exchange, headers=x(delay=3_600_000))
+    client.publish("a.b", "b", exchange)
+    client.publish("b.b", "c", exchange)
+    client.publish("a.b", "d", exchange, headers=x(delay=300))
+    assert [client.next(queue).body for _ in range(2)] == ["b", "d"]
+    assert time.monotonic() - start >= 0.29
+    # Other exchanges ignore the header.
+    client.publish(queue, "e", headers=x(delay=3_600_000))
+    assert client.drain(queue) == "e"
+    with refused(406, "x-delayed-type"):
+        client.channel.exchange_declare(exchange, "x-delayed-message", arguments=x(delayed_type="direct"))
+
+
 def test_a_cycle_of_exchanges_delivers_once_until_it_is_unbound(client):
     outer, inner = client.exchange("topic"), client.exchange("fanout", internal=True)
     behind, both = client.bound(inner), client.bound(inner)
@@ -73,6 +108,12 @@ def test_cc_and_bcc_add_keys_and_bcc_is_hidden(client, exchange):
     client.publish(to, "a", exchange, headers={"CC": [cc], "BCC": [bcc]})
     for queue in queues:
         assert client.get(queue).properties.headers.keys() & {"CC", "BCC"} == {"CC"}
+
+
+def test_a_message_can_have_a_hundred_keys(client):
+    queue = client.queue()
+    client.publish("nowhere", "a", headers={"BCC": [*map(str, range(99)), queue]})
+    assert client.drain(queue) == "a"
 
 
 def test_bindings_end_with_their_queue_or_exchange(client):

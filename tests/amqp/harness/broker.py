@@ -38,8 +38,11 @@ class Gateway(Node):
         self.port = int(address.split(":")[1])
         self.url = f"amqp://guest:guest@127.0.0.1:{self.port}/"
 
+    def run(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        return quorate(*arguments, "--endpoint", f"http://{self.client}")
+
     def cli(self, *arguments: str | Path) -> str:
-        return output(quorate(*arguments, "--endpoint", f"http://{self.client}"))
+        return output(self.run(*arguments))
 
 
 def running(size: int, *flags: str, parent: Path | None = None) -> AbstractContextManager[Cluster]:

@@ -81,6 +81,10 @@ class Client:
         self.channel.queue_bind(queue := self.queue(), exchange, key, arguments)
         return queue
 
+    def reject(self, queue: str) -> None:
+        """Rejects the next message, without a requeue."""
+        self.channel.basic_reject(self.next(queue).tag, requeue=False)
+
     def publish(self, key: str, letters: str, exchange: str = "", **properties: Any) -> None:
         """Publishes one message for each letter."""
         for letter in letters:
