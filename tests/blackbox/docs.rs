@@ -134,7 +134,13 @@ fn limits_of_messages() -> Vec<String> {
             l::SUBJECT_BYTES_MAX,
             l::CONTENT_TYPE_BYTES_MAX
         ),
-        format!("Headers | {}, totalling {} KiB including names", l::HEADERS_MAX, kib(l::HEADER_BYTES_MAX)),
+        format!(
+            "Headers | {}, totalling {} KiB including names; besides them {} routing keys, and {} KiB each",
+            l::HEADERS_MAX,
+            kib(l::HEADER_BYTES_MAX),
+            n(l::ROUTING_KEYS_MAX),
+            kib(l::PACKED_HEADER_BYTES_MAX)
+        ),
         format!("Priority | 0 to {}", l::PRIORITY_MAX),
         format!("Queue or exchange name | {} bytes", l::QUEUE_NAME_BYTES_MAX),
         format!(
@@ -142,7 +148,17 @@ fn limits_of_messages() -> Vec<String> {
             grouped(l::EXCHANGES_MAX),
             l::ROUTING_KEY_BYTES_MAX
         ),
-        format!("Bindings | {} to one target", grouped(l::BINDINGS_MAX)),
+        format!(
+            "Bindings | {} to one target; {} per [lookup key](semantics.md#exchanges) of an exchange; {} to all",
+            grouped(l::TARGET_BINDINGS_MAX),
+            grouped(l::FAN_OUT_MAX),
+            grouped(l::BINDINGS_MAX)
+        ),
+        format!(
+            "Fan-out | {} queues per message; {} copies per batch",
+            grouped(l::FAN_OUT_MAX),
+            grouped(l::ROUTED_COPIES_MAX)
+        ),
         format!(
             "Labels, headers of a binding | {}, totalling {} KiB",
             l::LABELS_MAX,
@@ -177,11 +193,12 @@ fn limits_of_commands() -> Vec<String> {
         ),
         format!("KV entry | key {} bytes, value {} KiB", l::KV_KEY_BYTES_MAX, kib(l::KV_VALUE_BYTES_MAX)),
         format!(
-            "Per namespace | {} queues, {} producer sessions, {} keys and {} GiB of KV",
+            "Per namespace | {} queues, {} producer sessions; by [default](features.md#namespaces) {} keys, {} GiB of KV and {} idempotency keys",
             grouped(l::QUEUES_MAX),
             grouped(l::PRODUCERS_MAX),
             grouped(l::KV_KEYS_MAX),
-            l::KV_BYTES_MAX >> 30
+            l::KV_BYTES_MAX >> 30,
+            grouped(l::IDEMPOTENCY_KEYS_DEFAULT)
         ),
         format!(
             "Per queue | {} subscriptions, {} routes; {} consumers per subscription",

@@ -254,6 +254,16 @@ groups:
           summary: "Dead letters of queue {{ $labels.queue }} cannot be delivered"
           description: "{{ $value }} dead letters or forwarded copies of {{ $labels.queue }} in {{ $labels.job }} are waiting for their targets."
           runbook_url: docs/operations/runbooks/QuorateCopiesPending.md
+      - alert: QuorateNamespaceNearLimit
+        expr: max by (job, namespace, queue_namespace, resource) (quorate_namespace_used / quorate_namespace_limit) > 0.8
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Namespace {{ $labels.queue_namespace }} is near its limit on {{ $labels.resource }}"
+          description: "{{ $labels.queue_namespace }} in {{ $labels.job }} uses {{ $value | humanizePercentage }} of its limit on {{ $labels.resource }}."
+          runbook_url: docs/operations/runbooks/QuorateNamespaceNearLimit.md
       - alert: QuorateQueueNotConsumed
         # Leased messages count as consumption, even if no consumer is connected.
         expr: |

@@ -16,7 +16,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
-const WELL: [(&str, &str, &str); 28] = [
+const WELL: [(&str, &str, &str); 30] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -38,6 +38,8 @@ const WELL: [(&str, &str, &str); 28] = [
     ("quorate_failed_backups_total", "4", "0"),
     ("quorate_backup_timestamp_seconds", "0", "0"),
     ("quorate_backup_interval_seconds", "0", "0"),
+    ("quorate_namespace_used resource=keys", "80", ""),
+    ("quorate_namespace_limit resource=keys", "100", ""),
     ("quorate_queue_ready queue=q", "3", ""),
     ("quorate_queue_leased queue=q", "0", ""),
     ("quorate_queue_delayed queue=q", "0", ""),
@@ -52,7 +54,7 @@ const WELL: [(&str, &str, &str); 28] = [
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
 type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
 
-const CASES: [Case; 32] = [
+const CASES: [Case; 33] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -182,6 +184,11 @@ const CASES: [Case; 32] = [
     (
         &[("n1 quorate_queue_pending_copies", "0x9 3x19 0x30")],
         &[(13, &[]), (17, &["QuorateCopiesPending"]), (40, &[])],
+    ),
+    // The quota is raised.
+    (
+        &[("n1 quorate_namespace_used", "80x9 81x60"), ("n1 quorate_namespace_limit", "100x29 200x40")],
+        &[(13, &[]), (17, &["QuorateNamespaceNearLimit"]), (40, &[])],
     ),
     // A subscription that is new.
     (&[("n1 quorate_queue_parked queue=new", "_x10 3x90")], &[(13, &["QuorateParkedGrow"]), (50, &[])]),

@@ -70,6 +70,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
 
     tokio::join!(unconsumed(prometheus, cluster), parked(prometheus, cluster), backups(prometheus, dir));
     pending(prometheus, cluster).await;
+    near_limit(prometheus, cluster).await;
     behind(prometheus, cluster).await;
 
     let begin_again = async {
@@ -124,6 +125,13 @@ async fn pending(prometheus: &Prometheus, cluster: &Cluster) {
     cluster.quorate("queue create brief --ttl 1ms --dead-letter-exchange missing").await;
     prometheus.fires(JOB, &alert, cluster.quorate("publish brief message")).await;
     prometheus.ends(JOB, &alert, cluster.quorate("queue purge brief")).await;
+}
+
+async fn near_limit(prometheus: &Prometheus, cluster: &Cluster) {
+    let alert = ["QuorateNamespaceNearLimit"];
+    cluster.quorate("namespace create small --max-keys 1").await;
+    prometheus.fires(JOB, &alert, cluster.quorate("kv put lamp on --namespace small")).await;
+    prometheus.ends(JOB, &alert, cluster.quorate("namespace update small --max-keys 2")).await;
 }
 
 /// The node was down for two hours, and the only consumer does not get on with its first message.
