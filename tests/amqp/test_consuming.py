@@ -82,6 +82,15 @@ def test_requeued_messages_keep_their_place_and_are_marked(client, queue, how):
     assert [(it.body, it.method.redelivered) for it in again] == [("a", True), ("b", True), ("c", False)]
 
 
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_requeued_message_is_not_overtaken(client, kind):
+    client.publish(queue := client.queue(queue_type=kind), "ab")
+    client.channel.basic_qos(prefetch_count=1)
+    inbox = client.wait(client.consume(queue))
+    client.channel.basic_reject(1)
+    assert bodies(client.wait(inbox, 2)) == "aa"
+
+
 def test_a_delivery_can_be_acknowledged_after_its_consumer_is_cancelled(client, connect, queue):
     client.channel.basic_qos(prefetch_count=2)
     client.wait(client.consume(queue, consumer_tag="mine"), 2)

@@ -17,22 +17,34 @@ HARMLESS = ("purged", "deleted", "consumers")
 
 class Difference(NamedTuple):
     kind: str
+    # The entry of the traces that differs, such as `ready @q0`.
+    name: str
+    parts: bool
     at: int
     step: Step
     expected: Table
     found: Table
+    # Before the step: what Quorate showed, and the arguments of its queues.
+    before: Table
+    queues: dict[str, Table]
 
 
 def differences(program: Program, expected: Trace, found: Trace) -> list[Difference]:
-    """The first difference of each kind, up to the step at which the brokers' states part."""
-    first: dict[str, Difference] = {}
+    """All differences, up to the one with which the brokers' states part."""
+    seen: list[Difference] = []
+    queues: dict[str, Table] = {}
     for at, (step, left, right) in enumerate(zip([*program, END], expected, found, strict=False)):
-        for kind, parted in kinds(step, left, right):
-            kind += " (quorum)" if concerns_quorum_queue(program, step, left, right) else ""
-            first.setdefault(kind, Difference(kind, at, step, left, right))
-            if parted:
-                return list(first.values())
-    return list(first.values())
+        suffix = " (quorum)" if concerns_quorum_queue(program, step, left, right) else ""
+        before = found[at - 1] if at else {}
+        for name, kind, parts in kinds(step, left, right):
+            seen.append(Difference(kind + suffix, name, parts, at, step, left, right, before, dict(queues)))
+            if parts:
+                return seen
+        if step.action == "queue" and "reply" not in right:
+            queues.setdefault(step.fields["queue"], step.fields.get("arguments", {}))
+        elif "deleted" in right:
+            queues.pop(step.fields["queue"], None)
+    return seen
 
 
 def concerns_quorum_queue(program: Program, step: Step, expected: Table, found: Table) -> bool:
@@ -44,7 +56,7 @@ def concerns_quorum_queue(program: Program, step: Step, expected: Table, found: 
     return not quorum.isdisjoint(re.findall(r"@\w+", " ".join(places)))
 
 
-def kinds(step: Step, expected: Table, found: Table) -> Iterator[tuple[str, bool]]:
+def kinds(step: Step, expected: Table, found: Table) -> Iterator[tuple[str, str, bool]]:
     for name in sorted(expected.keys() | found.keys(), key=lambda it: (ASPECTS.index(it.split()[0]), it)):
         aspect = name.split()[0]
         left: Any = expected.get(name, [])
@@ -52,13 +64,13 @@ def kinds(step: Step, expected: Table, found: Table) -> Iterator[tuple[str, bool
         if left == right:
             continue
         if aspect in ("failure", "reply", "confirm"):
-            yield f"{step.action}: {aspect} {outcome(right)} instead of {outcome(left)}", True
+            yield name, f"{step.action}: {aspect} {outcome(right)} instead of {outcome(left)}", True
         elif aspect in MESSAGES:
-            yield from message_kinds(f"{step.action}: {aspect}", left, right)
+            yield from ((name, *it) for it in message_kinds(f"{step.action}: {aspect}", left, right))
         elif aspect in HARMLESS:
-            yield f"count of {aspect}", False
+            yield name, f"count of {aspect}", False
         else:
-            yield f"{step.action}: {aspect}", True
+            yield name, f"{step.action}: {aspect}", True
 
 
 def outcome(events: list[Any]) -> str:

@@ -83,11 +83,16 @@ class Runner:
             for name in self.queues:
                 reply = self.link.reply(self.control)
                 self.counts[f"ready {name}"] = reply.message_count
-                self.counts[f"consumers {name}"] = reply.consumer_count
+                self.counts[f"consumers {name}"] = reply.consumer_count - self.attached(name)
             now = (dict(self.counts), sum(map(len, self.link.events.values())))
             quiet, before = quiet + 1 if now == before else 0, now
             # Polls back off, so that a patient run outlasts a busy machine.
             time.sleep(0.002 * quiet * (self.patience > 1))
+
+    def attached(self, queue: str) -> int:
+        """The trace has only the consumers that a broker counts beyond these."""
+        lanes = [it for it in self.link.lanes if it.is_open and queue_of(it) == queue]
+        return sum(len(it.consumers) for it in lanes) + (queue in self.control.consumers)
 
     def drain(self) -> None:
         for lane in self.link.lanes:
@@ -96,6 +101,7 @@ class Runner:
                 self.rest()
         # A quorum queue with a single active consumer refuses basic.get.
         for name in self.queues:
+            self.control.consumers[name] = {}
             self.link.call(self.control, Basic.Consume(queue=name, consumer_tag=name))
         self.rest()
         for name in self.queues:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from .compare import END, Difference, differences
-from .deliberate import excuse, for_rabbitmq, rewritten
+from .deliberate import EXCUSES, excuse, for_rabbitmq, rewritten
 from .programs import Program, Step, Table, generate
 from .runner import Trace, run
 
@@ -28,12 +28,26 @@ class Result(NamedTuple):
     found: Trace
     differences: list[Difference]
     repeated: bool
+    excuses: frozenset[str] = frozenset()
 
     def kinds(self) -> dict[str, Difference]:
-        return {it.kind: it for it in self.differences if not excuse(it)}
+        """The first difference of each kind that is not deliberate."""
+        return {it.kind: it for it in reversed(self.differences) if not excuse(self.program, it)}
 
 
 def compare(ports: Ports, program: Program, patiences: tuple[int, ...] = PATIENCES) -> Result:
+    """If the brokers part deliberately, goes on with a program that avoids the cause."""
+    excuses: set[str] = set()
+    while True:
+        result = compare_as_it_is(ports, program, patiences)
+        guides = [excuse(program, it) for it in result.differences]
+        excuses.update(filter(None, guides))
+        if not guides or not guides[-1] or result.kinds() or not result.differences[-1].parts:
+            return result._replace(excuses=frozenset(excuses))
+        program = EXCUSES[guides[-1]].avoid(program, result.differences[-1])
+
+
+def compare_as_it_is(ports: Ports, program: Program, patiences: tuple[int, ...]) -> Result:
     previous: list[Difference] = []
     for patience in patiences:
         expected = run(ports.reference, for_rabbitmq(program), patience)
@@ -109,7 +123,7 @@ def search(ports: Ports, seeds: range, shrinking: bool = True) -> dict[str, list
         for seed, result in results.items():
             for kind in result.kinds():
                 failed[kind].append(seed)
-            for guide in filter(None, set(map(excuse, result.differences))):
+            for guide in result.excuses:
                 excused[guide].append(seed)
         shortest = {
             kind: min((results[it].kinds()[kind].at, it) for it in failed[kind])[1] for kind in failed
