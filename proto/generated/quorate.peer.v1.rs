@@ -173,6 +173,9 @@ pub struct VoteRequest {
     pub last: ::core::option::Option<LogId>,
     #[prost(bool, tag = "4")]
     pub leadership_transfer: bool,
+    /// The vote of the leader that handed over. Older nodes leave it out.
+    #[prost(message, optional, tag = "5")]
+    pub transfer_from: ::core::option::Option<Vote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {

@@ -806,7 +806,8 @@ pub struct SettleRange {
     pub first_token: u64,
     #[prost(enumeration = "Outcome", tag = "4")]
     pub outcome: i32,
-    /// For OUTCOME_RETRY, the redelivery delay; 0 uses the subscription's backoff.
+    /// For OUTCOME_RETRY, the redelivery delay; 0 uses the subscription's backoff,
+    /// and 1 means immediately.
     /// For OUTCOME_RELEASE, the redelivery delay; 0 means immediately. For
     /// OUTCOME_EXTEND, the new lease duration from now; 0 uses the subscription's
     /// lease duration. Must be 0 for other outcomes.

@@ -53,7 +53,7 @@ fn the_command_line_sets_up_a_dead_letter_exchange() {
     assert_eq!(cluster.json(&["queue", "show", "dead"])["options"]["bindings"][0]["key"], "jobs.#");
     cluster.quorate(&["queue", "create", "jobs", "--auto-delete"]).fails(1, &["different options"]);
     cluster.quorate(&["exchange", "unbind", "graveyard", "dead"]).fails(1, &["no such binding"]);
-    assert!(cluster.quorate(&["export"]).ok().stderr.contains("omitted the exchanges"));
+    assert!(cluster.quorate(&["export"]).ok().stdout.contains("jobs.#"));
 }
 
 #[test]

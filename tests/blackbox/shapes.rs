@@ -33,7 +33,7 @@ const BENCH: &str = "work:text messages:number seconds:number msgs_per_second:nu
                      verified:bool";
 const USER: &str = "name:text has_password:bool tokens:@tokens grants:@grants";
 const NAMESPACE: &str = "name:text queues:number subscriptions:number consumers:number producers:number keys:number \
-                         bytes:number quotas:@quotas";
+                         idempotency_keys:number bytes:number quotas:@quotas";
 const ENTRY: &str = "key:text version:number value?:text value_base64?:text expires_at?:time";
 /// A schedule.
 const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_missed:bool next_at:text last_at:text|null key:text body:text \
@@ -297,9 +297,13 @@ fn of_operations() -> Vec<Pinned> {
 }
 
 fn of_exchanges() -> Vec<Pinned> {
-    let exchange = "name:text kind:text auto_delete:bool internal:bool alternate:text|null labels:texts";
+    let imported = "exchanges:number queues:number bindings:number policies:number";
+    let policy = "name:text pattern:text apply-to:text priority:number definition:object";
+    let exchange = "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
     vec![
-        ("amqp import", "exchanges:number queues:number bindings:number".into(), &["amqp import {dir}/amqp"]),
+        ("amqp import", imported.into(), &["amqp import {dir}/amqp"]),
+        ("amqp policies", policy.into(), &["amqp policies"]),
+        ("amqp delete-policy", "name:text changed:number".into(), &["amqp delete-policy short"]),
         ("exchange create", "name:text".into(), &["exchange create x"]),
         ("exchange list", exchange.into(), &["exchange list"]),
         ("exchange bind", "name:text".into(), &["exchange bind x mail"]),
@@ -391,7 +395,8 @@ fn json_output_matches_the_pinned_keys_and_types() {
     let _held = more(&cluster);
     let (mut wrong, mut token) = (Vec::new(), None::<PathBuf>);
     let dir = cluster.dir().to_str().expect("a path in UTF-8");
-    cluster.file("amqp", r#"{"queues":[{"name":"mail","durable":true}]}"#);
+    cluster.file("amqp", r#"{"queues":[{"name":"mail","durable":true}],
+        "policies":[{"name":"short","pattern":"^mail$","definition":{"max-length":9}}]}"#);
     let pw = cluster.file("pw", "correct horse\n");
     fs::set_permissions(pw, fs::Permissions::from_mode(0o600)).expect("a mode");
     for (verb, shape, commands) in verbs() {

@@ -46,6 +46,15 @@ impl Secured {
         Self { cluster, dir }
     }
 
+    /// Polls, because a node is listed as unreachable until its first TLS handshake completes.
+    fn follower(&self) -> &Node {
+        until("a follower", s(30), || {
+            let status = self.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
+            let name = &status.iter().find(|node| node["role"] == "follower")?["name"];
+            self.cluster.nodes().iter().find(|node| name == &node.name)
+        })
+    }
+
     fn endpoints(&self) -> String {
         self.cluster.endpoints().replace("http://", "https://")
     }
@@ -162,9 +171,7 @@ fn a_certificate_keeps_its_user_when_a_follower_forwards() {
     // Nothing listens at the advertised address, so a redirect leads nowhere.
     let secured = Secured::start_with(&["--advertise-client-addr", &format!("127.0.0.1:{}", ports::free())]);
     tls(&secured.dir, &["issue", "other", "--client"]);
-    let status = secured.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
-    let name = &status.iter().find(|node| node["role"] == "follower").expect("a follower")["name"];
-    let follower = secured.cluster.nodes().iter().find(|node| name == &node.name).expect("its node");
+    let follower = secured.follower();
     let endpoint = format!("https://{}", follower.client_addr);
     let run = |own, line: &str| {
         let args: Vec<&str> = line.split(' ').chain(["--endpoint", &endpoint]).collect();
@@ -185,9 +192,7 @@ fn a_certificate_keeps_its_user_when_a_follower_forwards() {
 #[test]
 fn http_api_authenticates_by_client_certificate_through_a_follower() {
     let secured = Secured::start();
-    let status = secured.quorate(&["cluster", "status", "-o", "json"]).ok().lines();
-    let name = &status.iter().find(|node| node["role"] == "follower").expect("a follower")["name"];
-    let follower = secured.cluster.nodes().iter().find(|node| name == &node.name).expect("its node");
+    let follower = secured.follower();
     let file = |name: &str| secured.dir.join(name).display().to_string();
     let anyone = Curl::new(&format!("https://{}", follower.http_addr)).with(&["--cacert", &file("ca.crt")]);
     let app = anyone.with(&["--cert", &file("app.crt"), "--key", &file("app.key")]);

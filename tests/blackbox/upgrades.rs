@@ -142,3 +142,42 @@ fn cluster_on_the_first_segmented_log_release_can_be_upgraded_under_load() {
     load.judge(&cluster);
     crate::harness::Command::of(&old, &cluster.endpoints(), &["queue", "show", "ring"]).run().ok();
 }
+
+#[test]
+#[ignore = "full tier: builds a release"]
+fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
+    const MESSAGES: u64 = 10_000;
+    let (old, mut cluster) = (released("ab427b0"), Cluster::prepare(3, &[]));
+    (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
+    cluster.start_all();
+    let run =
+        |cluster: &Cluster, line: &str| drop(cluster.quorate(&line.split(' ').collect::<Vec<_>>()).ok());
+    let targets = ["dead-a", "dead-b", "dead-c"];
+    for target in targets {
+        run(&cluster, &format!("queue create {target}"));
+        run(&cluster, &format!("exchange bind amq.fanout {target}"));
+    }
+    let lines = cluster.path("lines");
+    std::fs::write(&lines, "x\n".repeat(MESSAGES as usize)).expect("a file");
+    let load = Load::start(&cluster, &cluster.endpoints());
+    // Each step begins as a whole queue turns into dead letters, which takes many entries.
+    for step in 0..4 {
+        run(&cluster, &format!("queue create source-{step} --dead-letter-exchange amq.fanout"));
+        run(&cluster, &format!("publish source-{step} --file {lines}"));
+        run(&cluster, &format!("queue update source-{step} --max-length 1 --on-full drop-oldest"));
+        run(&cluster, &format!("publish source-{step} last"));
+        if step < 3 {
+            cluster.kill(step);
+            cluster.node(step).set_program(&[QUORATE]);
+            load.gap(|| cluster.restart(step));
+        } else {
+            load.gap(|| run(&cluster, "cluster upgrade finalize"));
+        }
+    }
+    for target in targets {
+        until("all dead letters", s(120), || (cluster.stat(target, "length") >= 4 * MESSAGES).then_some(()));
+        assert_eq!(cluster.stat(target, "length"), 4 * MESSAGES);
+    }
+    until_state(&cluster, "done");
+    load.judge(&cluster);
+}

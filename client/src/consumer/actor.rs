@@ -43,6 +43,7 @@ fn ask_interval(attached: &v1::Attached) -> Duration {
 pub(super) enum Command {
     Settle(Item),
     Credit(u32),
+    Discards(bool),
     /// The sender is dropped when the session is passive.
     Retire(oneshot::Sender<()>),
     /// Answered when no settle is left that came before it.
@@ -166,8 +167,7 @@ impl Actor {
         let ask = ask_interval(&stream.attached);
         let sync = tokio::time::sleep(ask);
         tokio::pin!(idle, sync);
-        // Only an attach changes the role.
-        while stream.role == self.opener.attach.role {
+        while stream.mode == self.opener.mode() {
             self.todo.retiring.clear();
             self.todo.wake();
             let (send, is_awaited) = (self.todo.has_next(), self.todo.is_awaited());
@@ -390,6 +390,7 @@ impl Todo {
                     attach.credit = credit; // also what the session has after the next attach
                     self.credit = Some(credit);
                 }
+                Command::Discards(discards) => attach.discards = discards,
                 Command::Retire(waiter) => {
                     (attach.credit, attach.role, self.credit) = (0, v1::ConsumerRole::Passive.into(), None);
                     self.retiring.push(waiter);

@@ -381,6 +381,11 @@ impl<T, C> Consumer<T, C> {
         let _ = self.common.commands.send(Command::Credit(messages.min(CREDIT_MAX)));
     }
 
+    /// Switches [`ConsumerBuilder::discard_parked`] on or off, for the settles that follow.
+    pub fn set_discard_parked(&self, discards: bool) {
+        let _ = self.common.commands.send(Command::Discards(discards));
+    }
+
     /// Sets the credit to 0 and makes the consumer [passive](ConsumerBuilder::passive). It keeps its leases.
     /// Returns when that is in force, the session has ended, or the client's timeout has passed.
     pub async fn retire(&self) {

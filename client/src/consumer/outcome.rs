@@ -26,7 +26,7 @@ pub enum Outcome {
     /// Reports a failure: counts an attempt and redelivers the message after `after`, or after the
     /// subscription's backoff if `None`.
     Retry {
-        /// Redelivery delay, with millisecond precision; at least 1 ms.
+        /// Redelivery delay, with millisecond precision. 1 ms or less redelivers immediately.
         after: Option<Duration>,
         /// Failure reason; may be empty.
         reason: String,

@@ -25,7 +25,8 @@ pub(super) struct Stream {
     pub(super) attached: v1::Attached,
     /// When it was asked for.
     pub(super) asked: Instant,
-    pub(super) role: i32,
+    /// What only an attach can change: see [`Opener::mode`].
+    pub(super) mode: (i32, bool),
 }
 
 /// Attaches streams of one session.
@@ -39,11 +40,15 @@ impl Opener {
         Self { router, attach }
     }
 
+    pub(super) fn mode(&self) -> (i32, bool) {
+        (self.attach.role, self.attach.discards)
+    }
+
     pub(super) async fn attach(&self, deadline: Instant) -> Result<Stream, Failed> {
         let attempt = |channel| attach(channel, self.attach.clone());
         let led = self.router.call(deadline, attempt).await?;
         let (requests, responses, attached, asked) = led.value;
-        Ok(Stream { leader: led.leader, requests, responses, attached, asked, role: self.attach.role })
+        Ok(Stream { leader: led.leader, requests, responses, attached, asked, mode: self.mode() })
     }
 }
 

@@ -114,7 +114,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let has_heirs = client.cluster().version().await?.active >= quorate_machine::versions::OUTBOXES;
             let is_own = client.users().who_am_i().await?.is_none_or(|(me, _)| me.name == args.name);
             client.users().delete(&args.name).await?;
-            let topology = match has_heirs && !is_own {
+            let topology = match has_heirs {
+                true if is_own => {
+                    "Its bindings, dead-letter and alternate exchanges keep working with its last grants"
+                }
                 true => {
                     "You now own that user's bindings, dead-letter and alternate exchanges, so they keep working"
                 }

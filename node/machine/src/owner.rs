@@ -134,7 +134,7 @@ fn grants_of(rows: &impl Read, id: u64, inherits: bool) -> Result<Vec<Vec<Grant>
     if let Some((_, row)) = user(rows, id)? {
         return Ok(vec![row.user.grants]);
     }
-    let heir = if inherits { row::get(rows, &key::heir(id))? } else { None };
+    let heir = if inherits && !planted(Bug::HeirIgnored) { row::get(rows, &key::heir(id))? } else { None };
     let Heir { user: mut next, grants } = heir.unwrap_or_default();
     for _ in 0..HEIRS_MAX {
         if next == 0 {

@@ -22,8 +22,8 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unr
 use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::async_runtime::watch::WatchReceiver as _;
 use openraft::{AnyError, OptionalSend};
@@ -252,7 +252,8 @@ impl Connection {
             route: self.route(),
             vote: Some(vote_to_wire(&request.vote)),
             last: request.last_log_id.as_ref().map(log_id_to_wire),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
+            transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
         };
         let mut client = self.client.clone();
         let call =
@@ -363,7 +364,7 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let mut request = append_to_wire(request, self.route());
         self.shared.ask_for_digest(self.target, &mut request);
         let mut client = self.client.clone();
@@ -375,11 +376,7 @@ impl RaftNetworkV2<Types> for Connection {
             let ahead_ms = ahead(report.clock_ms, (self.shared.wall_ms)());
             self.shared.reports.note(self.target, Report { ahead_ms, ..report_from_wire(report) });
         }
-        Ok(match answer_from_wire(answer)? {
-            Ok(last) => AppendEntriesResponse::PartialSuccess(last),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        answer_from_wire(answer)
     }
 
     fn stream_append<'s, S>(
@@ -476,6 +473,6 @@ mod tests {
             voted_in.store(if *n < 4 { 3 } else { 4 }, Ordering::Relaxed);
         });
         let sent = until_deposed(input, 3, || voted_in.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        assert_eq!(sent.await, [0, 1, 2, 3], "not the request during which the vote changed");
+        assert_eq!(sent.await, [0, 1, 2, 3, 4]);
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use openraft::alias::VoteOf;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::TransferLeaderRequest;
+use openraft::type_config::async_runtime::watch::WatchReceiver as _;
 use parking_lot::RwLock;
 use prost::Message as _;
 use quorate_machine::Versions;
@@ -32,7 +32,7 @@ use crate::peers::{CONNECTION_WINDOW_BYTES, Me, PEER_MESSAGE_BYTES_MAX, STREAM_W
 use crate::replica::Replica;
 use crate::reports::report_to_wire;
 use crate::state_machine::Raft;
-use crate::types::{LogId, Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
+use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot, unanswered};
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
 use in_batches::InBatches;
@@ -293,7 +293,8 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
         let replica = self.replica(request.route.take())?;
-        let answer = replica.raft().vote(vote_request(request)?).await.map_err(fatal)?;
+        let own = replica.raft().server_metrics().borrow_watched().vote;
+        let answer = replica.raft().vote(vote_request(request, Some(own))?).await.map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
@@ -303,7 +304,7 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::VoteResponse>, Status> {
         let mut request = request.into_inner();
         let replica = self.replica(request.route.take())?;
-        let answer = replica.raft().pre_vote(vote_request(request)?).await.map_err(fatal)?;
+        let answer = replica.raft().pre_vote(vote_request(request, None)?).await.map_err(fatal)?;
         Ok(Response::new(vote_response(answer, replica.wall_ms())))
     }
 
@@ -375,28 +376,21 @@ impl Peer for PeerApi {
         let asked = digest_check::from_wire(request.checkpoint.as_ref());
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request(request, replica.gate())?;
-        let (vote, prev) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|e| e.log_id).or(prev);
         replica.heard().note(&request.vote);
-        // The leader waits for one interval. Raft's own result needs what was sent before to be on disk, the
-        // report needs nothing.
-        let interval = Duration::from_millis(replica.settings().heartbeat_ms);
-        let patience = interval / 2;
+        // The leader waits for one interval, and needs the report even if Raft is blocked on the disk.
+        let patience = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(patience, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());
-        let mut response = match answered {
-            Err(_) => follows(&replica, &vote, prev, interval / 4).await,
-            Ok(answer) => match answer.map_err(fatal)? {
-                AppendEntriesResponse::Conflict if prev.is_none() => {
-                    return Err(Status::internal("log conflict before the first entry"));
-                }
-                answer => append_answer(answer.into_stream_result(prev, last)),
-            },
+        let report = replica.health().report();
+        let mut response = match answered.ok().transpose().map_err(fatal)? {
+            // A replica with a stalled disk does not count towards the leader's quorum.
+            Some(Ok(_)) if report.is_stalled(replica.settings().log_stall_after) => wire::AppendResponse::default(),
+            answer => answer.map(append_answer).unwrap_or_default(),
         };
         if buggify("raft/service/lose_heartbeat") {
             return Err(Status::unavailable("heartbeat response dropped (injected fault)"));
         }
-        response.report = Some(report_to_wire(&replica.health().report(), replica.wall_ms()));
+        response.report = Some(report_to_wire(&report, replica.wall_ms()));
         // Only who leads is answered; what it says is for this replica if that has another digest there.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::now(replica.state());
@@ -472,25 +466,5 @@ impl Peer for PeerApi {
         let asked = request.get_ref().into();
         let outcome = self.replica(request.into_inner().route)?.upkeep(asked).await;
         Ok(Response::new(crate::upkeep::answer(outcome)))
-    }
-}
-
-/// The answer to a heartbeat whose result waits for the disk: that this replica follows the leader now, by
-/// the word of Raft's own task, and has what it confirmed before. A lease and a read ask for no more, and
-/// once a long entry is on disk it would be old. A replica whose disk stands still does not count.
-async fn follows(
-    replica: &Replica,
-    vote: &VoteOf<Types>,
-    confirmed: Option<LogId>,
-    patience: Duration,
-) -> wire::AppendResponse {
-    // What nothing was confirmed to may not have this vote on disk.
-    if confirmed.is_none() || replica.health().report().is_stalled(replica.settings().log_stall_after) {
-        return wire::AppendResponse::default();
-    }
-    let own = replica.raft().with_raft_state(|state| *state.vote_ref());
-    match tokio::time::timeout(patience, own).await {
-        Ok(Ok(own)) if own == *vote => append_answer(Ok(confirmed)),
-        _ => wire::AppendResponse::default(),
     }
 }

@@ -61,6 +61,8 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership<u64, Peer>;
+    type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
@@ -110,11 +112,11 @@ pub type LogId = openraft::LogId<LeaderId>;
 /// A vote in openraft's terms.
 pub type Vote = openraft::Vote<LeaderId>;
 /// What an entry carries.
-pub type Payload = EntryPayload<Commands, u64, Peer>;
+pub type Payload = EntryPayload<Commands, Membership<u64, Peer>>;
 /// An entry in openraft's terms.
 pub type Entry = openraft::Entry<LeaderId, Payload>;
 /// A membership with the log id that set it.
-pub type Members = StoredMembership<LeaderId, u64, Peer>;
+pub type Members = StoredMembership<LeaderId, Membership<u64, Peer>>;
 
 /// The result of a proposal.
 pub type WriteResult = ClientWriteResult<Types>;

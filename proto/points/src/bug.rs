@@ -70,6 +70,8 @@ bugs! {
     CallerNotHeld = "caller-not-held", "P13";
     /// A forward rule or a route goes on working after its owner has lost the permission.
     OwnerIgnored = "owner-ignored", "P13";
+    /// The bindings and dead-letter exchanges of a deleted user stop.
+    HeirIgnored = "heir-ignored", "P9";
     /// A dead letter or forwarded copy that its target cannot accept now is dropped.
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
     /// A follower redirects every client, also one that cannot reach the leader.

@@ -137,7 +137,11 @@ impl Facts {
     pub(super) fn add(&mut self, index: u64, entry: &Batch, answers: &[Outcome], naive: &Naive) {
         for (command, outcome) in entry.commands.iter().zip(answers) {
             // One whose user was changed meanwhile did nothing, and its client asks again.
-            if let Some(op) = command.op.as_ref().filter(|_| *outcome != Err(Refusal::AccessChanged)) {
+            if let Some(op) = command
+                .op
+                .as_ref()
+                .filter(|_| !matches!(outcome, Err(Refusal::AccessChanged | Refusal::Postponed)))
+            {
                 self.command(index, op, outcome, naive);
             }
         }
@@ -368,6 +372,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::NotDelayed(_) => "NOT_DELAYED",
         Refusal::LimitReached { .. } => "LIMIT_REACHED",
         Refusal::PreconditionFailed { .. } => "PRECONDITION_FAILED",
+        Refusal::Postponed => "OVERLOADED",
         Refusal::Unroutable(_) => "UNROUTABLE",
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             "QUEUE_FULL"

@@ -114,6 +114,7 @@ impl Replay {
         if self.left {
             return;
         }
+        self.naive.entry_rows = Some(quorate_simpoint::entry_rows(ENTRY_ROWS));
         let answers = self.naive.follow(&batch, &applied.steps);
         // What is being swept is due at once, however many ticks it takes.
         let same = compare::answers(&applied, &answers, &self.naive)

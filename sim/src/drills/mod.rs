@@ -71,7 +71,7 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
-    /// Dead letters for full, deleted and unbound targets, while leaders die.
+    /// Dead letters, fan-outs and one-shot calls, while targets fill, an owner is deleted and leaders die.
     Conservation,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,

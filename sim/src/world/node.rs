@@ -77,7 +77,8 @@ pub(crate) struct NodeHost {
     medium: RefCell<Rc<RefCell<Medium>>>,
     /// What the disk holds while nothing runs.
     image: RefCell<Option<Image>>,
-    shard: RefCell<Option<Shard>>,
+    /// While it runs.
+    shard: RefCell<Option<(Shard, Service, tokio::runtime::Handle)>>,
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
@@ -158,7 +159,15 @@ impl NodeHost {
 
     /// The running node's only shard.
     pub(crate) fn shard(&self) -> Option<Shard> {
-        self.shard.borrow().clone()
+        self.shard.borrow().as_ref().map(|(shard, ..)| shard.clone())
+    }
+
+    /// Starts a task in the node's process, if it runs.
+    pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        task: impl FnOnce(Service) -> F,
+    ) -> Option<tokio::task::JoinHandle<F::Output>> {
+        self.shard.borrow().as_ref().map(|(_, service, runtime)| runtime.spawn(task(service.clone())))
     }
 
     /// Where this life keeps its data.
@@ -337,7 +346,8 @@ impl NodeHost {
 
     async fn run(&self, config: Config, parts: Components, stop: &Notify) -> Result<(), Ended> {
         let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
-        *self.shard.borrow_mut() = Some(node.shard().clone());
+        *self.shard.borrow_mut() =
+            Some((node.shard().clone(), node.service().clone(), tokio::runtime::Handle::current()));
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
         let (give, orders) = mpsc::unbounded_channel();

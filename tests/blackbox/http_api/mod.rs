@@ -1,6 +1,7 @@
 //! The HTTP API and the console, on real processes.
 
 mod browsers;
+mod conformance;
 mod external_suites;
 mod failover;
 mod idempotency;

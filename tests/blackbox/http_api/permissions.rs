@@ -52,6 +52,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST /v1/transact", r#"{"put":[{"key":"k","value":""}]}"#, Grant("publish")),
     ("PUT /v1/kv/{key}", "x", Grant("publish")),
     ("DELETE /v1/kv/{key}", "", Grant("publish")),
+    ("DELETE /v1/kv", "", Grant("publish")),
     ("PUT /v1/schedules/{schedule}", SCHEDULE, Grant("publish")),
     ("DELETE /v1/schedules/{schedule}", "", Grant("publish")),
     ("POST /v1/queues/{queue}/receive", "", Grant("consume")),
@@ -104,7 +105,8 @@ fn call(api: &Curl, route: &str, body: &str) -> Reply {
     };
     let api =
         if body == EVENT { api.header("Content-Type: application/cloudevents+json") } else { api.clone() };
-    api.call(&route.split('/').map(part).collect::<Vec<_>>().join("/"), body)
+    let query = if route == "DELETE /v1/kv" { "?prefix=k" } else { "" };
+    api.call(&(route.split('/').map(part).collect::<Vec<_>>().join("/") + query), body)
 }
 
 fn grants(namespace: &str, permissions: &[&str]) -> Value {

@@ -61,7 +61,7 @@ fn the_three_modes_of_cloudevents_store_the_same_message() {
     let receipts = batch.ok("POST /v1/queues/q/events", format!("[{},{}]", event(1), event(3)));
     assert_eq!(each(&receipts["receipts"], "duplicate"), [true, false]);
     let stored = api.get("/v1/queues/q/messages")["messages"].take();
-    assert_eq!(each(&stored, "id"), ["/a b 1", "/a b 2", "/a b 3"]);
+    assert_eq!(each(&stored, "id"), ["/a%20b 1", "/a%20b 2", "/a%20b 3"]);
     for (field, value) in [
         ("body", r#"{"n":1}"#),
         ("key", "k"),

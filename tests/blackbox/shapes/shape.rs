@@ -10,13 +10,13 @@ const RETAIN: &str = "until_done:bool for_ms:number bytes:number count:number la
 pub(super) const STAT: &str = "length:number ready:number leased:number delayed:number retrying:number parked:number bytes:number \
                     first_position:number last_position:number oldest_age_ms:number consumers:number";
 pub(super) const BINDING: &str =
-    "source:text target:text to_exchange:bool key:text headers:object match_any:bool";
+    "source:text target:text to_exchange:bool key:text headers:object match_any:bool labels?:texts";
 const OPTIONS: &str = "labels:texts auto_delete:bool expires_ms:number|null dead_letter_exchange:text|null \
                        dead_letter_routing_key:text|null bindings:list-@binding";
 const FAILURE: &str = "at:time attempt:number reason:text";
 const RANGE: &str = "first:number last:number";
 const QUOTAS: &str = "queues:number subscriptions:number consumers:number bytes:number messages_per_second:number \
-                      connections:number";
+                      connections:number keys:number idempotency_keys:number";
 const TOKEN: &str = "name:text expires_at?:time";
 const GRANT: &str = "namespace:text resource:text pattern:text permissions:list-text";
 const INSPECTED: &str = "namespace:text queue:text name:text length:number parked:number bytes:number";

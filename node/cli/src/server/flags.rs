@@ -54,7 +54,7 @@ pub struct Args {
     /// [default: none]
     #[arg(long, value_name = "ADDR")]
     amqp_addr: Option<String>,
-    /// RabbitMQ definitions (JSON) whose policies give arguments to new AMQP queues and exchanges
+    /// RabbitMQ definitions (JSON) whose policies give arguments to AMQP queues and exchanges
     #[arg(long, value_name = "FILE")]
     amqp_policy: Option<String>,
     /// Maximum number of AMQP connections. Each also counts as up to two client connections [default: 1024]

@@ -120,7 +120,13 @@ impl Naive {
             self.topology(&command.namespace)?.exchanges.insert(command.name.clone(), (changed, owners));
             return Ok(Reply::Done);
         }
-        self.topology(&command.namespace)?.exchanges.entry(command.name.clone()).or_insert(new);
+        let known = self.topology(&command.namespace)?.exchanges.get(&command.name).cloned();
+        let (exchange, mut owners) = known.unwrap_or(new);
+        let is_same = !exchange.alternate.is_empty() && exchange.alternate == command.exchange.alternate;
+        if self.has_outboxes && is_same && owners != [0] {
+            owners = self.with_owners(&owners);
+        }
+        self.topology(&command.namespace)?.exchanges.insert(command.name.clone(), (exchange, owners));
         Ok(Reply::Done)
     }
 

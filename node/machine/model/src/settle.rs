@@ -34,11 +34,11 @@ impl Naive {
         for later in [false, true] {
             for range in joined.iter().filter(|range| is_later(range) == later) {
                 let reason = (range.reason as usize).checked_sub(1).and_then(|at| command.reasons.get(at));
-                let discarding = self.discarding();
+                let (discarding, is_current) = (self.discarding(), self.has_outboxes);
                 let sub = self.sub_of(queue, sub);
                 let held = sub.judge(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
-                left.extend(sub.carry_out(range, &held, (reason, &discarding), now_ms, &mut effects));
+                left.extend(sub.carry_out(range, &held, (reason, &discarding, is_current), now_ms, &mut effects));
             }
         }
         let revoked = effects.iter().filter_map(|effect| match effect {
@@ -89,7 +89,7 @@ impl Sub {
         &mut self,
         range: &SettleRange,
         held: &[u64],
-        (reason, discarding): (&str, &[u64]),
+        (reason, discarding, is_current): (&str, &[u64], bool),
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) -> Vec<Left> {
@@ -122,6 +122,10 @@ impl Sub {
                     now_ms,
                 ),
                 To::Release => self.go_back(*position, At::Ready, now_ms),
+                To::Retry if range.delay_ms == 1 && is_current => {
+                    self.note(*position, reason, now_ms);
+                    self.fail(*position, At::Ready, now_ms)
+                }
                 To::Retry => {
                     self.note(*position, reason, now_ms);
                     let delay_ms = match range.delay_ms {

@@ -149,7 +149,7 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
-        let discarding = self.discarding();
+        let (discarding, is_current) = (self.discarding(), self.has_outboxes);
         let sub = self.queue(&command.namespace, &lease.queue)?.sub(&lease.subscription)?;
         let held = sub.held_as_named(&lease.range, &leaving).map_err(|position| {
             Refusal::PreconditionFailed { part: Part::Settle, nth, found: Found::NotHeld(position) }
@@ -158,7 +158,7 @@ impl Naive {
         sub.carry_out(
             &lease.range,
             &held,
-            (reason.map_or("", String::as_str), &discarding),
+            (reason.map_or("", String::as_str), &discarding, is_current),
             now_ms,
             &mut effects,
         );

@@ -136,6 +136,7 @@ pub enum Outcome {
     /// Done.
     Ack = 1,
     /// Failed: counts an attempt; ready again after `delay_ms`, or the subscription's backoff if that is 0.
+    /// Since version 6, a delay of 1 means immediately.
     Retry = 2,
     /// Given back or put off: counts no attempt, ready again after `delay_ms`.
     Release = 3,

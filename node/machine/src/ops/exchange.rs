@@ -20,7 +20,15 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     if command.replace {
         replace(tx, namespace, command)?;
-    } else if exchanges::find(&tx.rows, namespace, &command.name)?.is_none() {
+    } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
+        // Declaring the same alternate exchange again makes the caller one of its owners.
+        let is_same =
+            !row.exchange.alternate.is_empty() && row.exchange.alternate == command.exchange.alternate;
+        if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
+            row.owner = owner::joined(tx, &command.namespace, row.owner.as_ref())?;
+            tx.put_message(&key::exchange(namespace, Name::queue("name", &command.name)?), &row)?;
+        }
+    } else {
         below("exchanges in a namespace", tx.namespace(namespace)?.exchanges, EXCHANGES_MAX)?;
         let row = OwnedExchange {
             charged_bytes: charge(tx, namespace, command.name.len() + command.exchange.encoded_len())?,

@@ -9,7 +9,9 @@ use crate::reply::{NotSettled, Problem, Refusal};
 use crate::store::{Store, StoreError};
 use crate::subs::runs::{self, Run, State};
 use crate::tables::SubId;
+use crate::subs::requeue::Again;
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 
 /// One range, or several given one after the other that continue each other: clients that settle message by
 /// message then cost no more than those that settle in ranges.
@@ -92,8 +94,16 @@ impl Range {
             && next.reason == self.reason
     }
 
-    /// How long its messages wait after their failed attempt `attempt`.
-    pub(super) fn backoff_ms(&self, attempt: u32, settings: &Settings, now_ms: u64) -> u64 {
+    /// When its messages are ready again after their failed attempt `attempt`.
+    pub(super) fn retried<S: Store>(&self, tx: &Tx<'_, S>, attempt: u32, settings: &Settings) -> Again {
+        // 0 selects the backoff, so 1 stands for no delay: later messages must not overtake these.
+        match self.delay_ms == 1 && tx.version >= OUTBOXES {
+            true => Again::Now,
+            false => Again::At(tx.now_ms.saturating_add(self.backoff_ms(attempt, settings, tx.now_ms))),
+        }
+    }
+
+    fn backoff_ms(&self, attempt: u32, settings: &Settings, now_ms: u64) -> u64 {
         if self.delay_ms != 0 {
             return self.delay_ms;
         }

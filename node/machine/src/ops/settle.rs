@@ -92,8 +92,8 @@ pub(super) fn carry_out<S: Store>(
                 go_back(tx, sub, Run { attempt, ..part }, state, &mut behind)?;
             }
             Outcome::Retry => {
-                let at_ms = tx.now_ms.saturating_add(range.backoff_ms(part.attempt, &settings, tx.now_ms));
-                fail(tx, sub, part, Failed { at_ms: Some(at_ms), reason }, &mut behind)?;
+                let again = range.retried(tx, part.attempt, &settings);
+                fail(tx, sub, part, Failed { again, reason }, &mut behind)?;
             }
             Outcome::Park => {
                 tx.sub(sub)?.counts.failed += part.count;

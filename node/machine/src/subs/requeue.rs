@@ -15,11 +15,19 @@ use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId, chunk};
 use crate::tx::Tx;
 
+/// When failed messages are ready again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Again {
+    At(u64),
+    Now,
+    /// Immediately, because their lease expired.
+    Expired,
+}
+
 /// How leased messages failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failed<'a> {
-    /// When they are ready again; none: at once, since their lease ended by time.
-    pub(crate) at_ms: Option<u64>,
+    pub(crate) again: Again,
     /// May be empty.
     pub(crate) reason: &'a str,
 }
@@ -38,13 +46,16 @@ pub(crate) fn fail<S: Store>(
     let (settings, forwards) = (row.settings, row.forwards);
     failures::note(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
-        let state = failed.at_ms.map_or(State::Ready, |at_ms| State::Retrying { at_ms });
+        let state = match failed.again {
+ Again::At(at_ms) => State::Retrying { at_ms },
+ Again::Now | Again::Expired => State::Ready,
+};
         let attempt = part.attempt.saturating_add(1);
         // Whoever had it is there to say so.
         return go_back(tx, sub, Run { attempt, deaths: 0, ..part }, state, behind);
     }
     // Of what is discarded, a copy tells it.
-    if failed.at_ms.is_none() && (settings.on_exhausted() != OnExhausted::Discard || forwards) {
+    if failed.again == Again::Expired && (settings.on_exhausted() != OnExhausted::Discard || forwards) {
         failures::note(tx, sub, &mut part, "lease expired")?;
     }
     exhaust(tx, sub, part, behind)
@@ -257,7 +268,7 @@ fn ended<S: Store>(
     }
 }
 
-const EXPIRED: Failed<'_> = Failed { at_ms: None, reason: "" };
+const EXPIRED: Failed<'_> = Failed { again: Again::Expired, reason: "" };
 
 /// The leases of a run up to `to` ended by time, and with them the others of their domains that are over or
 /// behind them.

@@ -42,7 +42,7 @@ pub fn pick() -> impl Strategy<Value = Pick> {
         2 => Just(5),
         1 => prop_oneof![Just(0), Just(9)],
     ];
-    let delay_ms = prop_oneof![9 => Just(0u64), 3 => 100u64..600, 1 => 1u64..100];
+    let delay_ms = prop_oneof![9 => Just(0u64), 3 => 100u64..600, 1 => 1u64..100, 1 => Just(1)];
     let reason = prop_oneof![5 => Just(0u32), 7 => 1u32..4, 1 => 4u32..6];
     let along = prop_oneof![2 => Just(Along::Range), 1 => Just(Along::Singly), 3 => Just(Along::Held)];
     let off = || prop_oneof![30 => Just(0u64), 1 => 1u64..9];

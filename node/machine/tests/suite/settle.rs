@@ -89,6 +89,17 @@ fn retry_backoff_doubles_up_to_its_maximum_unless_a_delay_is_given() {
 }
 
 #[test]
+fn retry_with_the_shortest_delay_is_not_overtaken() {
+    let mut world = World::with_queue(Order::None);
+    world.publish(&["a", "b"]);
+    world.attach(1, 1);
+    let first = world.got()[0];
+    world.settle(first.consumer, vec![SettleRange { delay_ms: 1, ..range(first, 1, Outcome::Retry) }]);
+    let again = world.got()[0];
+    assert_eq!((again.position, again.attempt), (first.position, 2));
+}
+
+#[test]
 fn lease_extension_changes_only_the_deadline() {
     let mut world = World::with_queue(Order::None);
     world.publish(&["a", "b", "c"]);

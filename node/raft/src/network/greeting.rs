@@ -1,8 +1,8 @@
 //! Caches the leader's last hello handshake with a follower.
 //!
-//! A new leader probes for the end of each follower's log with about a dozen consecutive single-request
-//! streams. One handshake covers them all while they use the same connection, since that implies the same
-//! process.
+//! A new leader probes for the end of each follower's log with consecutive single-request streams, a dozen if
+//! the logs differ. One handshake covers them all while they use the same connection, since that implies the
+//! same process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -4,7 +4,7 @@ use std::task::Poll;
 
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{AnyError, EntryPayload};
 use quorate_storage::log::ShardLog;
 
@@ -12,7 +12,7 @@ use crate::peers::ENTRY_HEAD_BYTES;
 use crate::types::{Entry, Types};
 
 /// What a stream answers to a request.
-pub(super) type StreamItem = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(super) type StreamItem = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// What a request takes as a message, in bytes: at least that.
 pub(super) fn message_bytes(request: &AppendEntriesRequest<Types>) -> usize {
@@ -49,10 +49,7 @@ pub(super) fn until_deposed<S: Stream + Unpin>(
 ) -> impl Stream<Item = S::Item> + Unpin {
     futures::stream::poll_fn(move |cx| match voted_in() > term {
         true => Poll::Ready(None),
-        // openraft checks its leadership and then reads the commit index (upstream issue 2245). A thread that
-        // is paused in between would send the old vote with a later term's commit. That term's vote is stored
-        // before its commit is published, so checking again catches it.
-        false => input.poll_next_unpin(cx).map(|request| request.filter(|_| voted_in() <= term)),
+        false => input.poll_next_unpin(cx),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use quorate_proto::peer::v1 as wire;
 use tonic::{Code, Status};
 
@@ -22,14 +22,12 @@ pub(super) fn append_to_wire(
     }
 }
 
-pub(super) fn answer_from_wire(
-    answer: wire::AppendResponse,
-) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+pub(super) fn answer_from_wire(answer: wire::AppendResponse) -> Result<AppendResult<Types>, RPCError<Types>> {
     use wire::append_response::Result as Answer;
     Ok(match answer.result.ok_or_else(|| incomplete("the append response has no result"))? {
         Answer::Matched(matched) => Ok(matched.last.map(log_id_from_wire)),
-        Answer::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_wire(id))),
-        Answer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(vote))),
+        Answer::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_wire(id), hint: None }),
+        Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(vote))),
     })
 }
 

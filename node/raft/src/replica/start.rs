@@ -3,7 +3,6 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use openraft::errors::Fatal as RaftFatal;
 use parking_lot::Mutex;
 use quorate_storage::state::State;
 use tokio::sync::watch;
@@ -24,7 +23,6 @@ use crate::reports::{Heard, Reports};
 use crate::resets::Resets;
 use crate::state_machine::{Raft, StateMachine};
 use crate::transport::Transport;
-use crate::types::Types;
 use crate::{failover, health, retention};
 
 impl Replica {
@@ -127,7 +125,7 @@ fn check_version(state: &State, gate: &Gate) -> Result<(), Error> {
 }
 
 /// Why a replica does not start: damage that was met on the way says more than openraft does.
-fn not_started(gate: &Gate, e: &RaftFatal<Types>) -> Error {
+fn not_started(gate: &Gate, e: &impl ToString) -> Error {
     match gate.end().why() {
         Some(Fatal::Damaged(e)) => Error::Damaged(e),
         Some(why @ Fatal::Unreadable { .. }) => Error::Unreadable(why.to_string()),

@@ -1,13 +1,13 @@
 //! Converts between the peer API's wire types and openraft's types.
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::append_response::Result as Answer;
 use tonic::Status;
 
 use crate::gate::Gate;
 use crate::types::{
-    Peer as NewNode, Types, log_id_from_wire, log_id_to_wire, versions_from_wire, vote_from_wire,
+    Peer as NewNode, Types, Vote, log_id_from_wire, log_id_to_wire, versions_from_wire, vote_from_wire,
     vote_to_wire,
 };
 
@@ -28,10 +28,15 @@ pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
     })
 }
 
-pub(super) fn vote_request(request: wire::VoteRequest) -> Result<VoteRequest<Types>, Status> {
+/// An older candidate does not say which leader handed over to it. `own`, the voter's vote, stands in.
+pub(super) fn vote_request(
+    request: wire::VoteRequest,
+    own: Option<Vote>,
+) -> Result<VoteRequest<Types>, Status> {
     let vote = request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?;
     let mut vote_request = VoteRequest::new(vote, request.last.map(log_id_from_wire));
-    vote_request.leadership_transfer = request.leadership_transfer;
+    let from = request.transfer_from.map(vote_from_wire).or(own);
+    vote_request.leadership_transfer_from = from.filter(|_| request.leadership_transfer);
     Ok(vote_request)
 }
 
@@ -60,11 +65,11 @@ pub(super) fn append_request(
     })
 }
 
-pub(super) fn append_answer(answer: StreamAppendResult<Types>) -> wire::AppendResponse {
+pub(super) fn append_answer(answer: AppendResult<Types>) -> wire::AppendResponse {
     let result = match answer {
         Ok(last) => Answer::Matched(wire::Matched { last: last.as_ref().map(log_id_to_wire) }),
-        Err(StreamAppendError::Conflict(id)) => Answer::Conflict(log_id_to_wire(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Answer::Conflict(log_id_to_wire(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
     };
     wire::AppendResponse { result: Some(result), checkpoint: None, report: None }
 }

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_machine::limits::ENTRY_ROWS;
+
 use super::queue_stats;
 use crate::check::history_index::{Op, Past};
 use crate::check::report::Report;
@@ -57,7 +59,8 @@ fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {
-        (_, Some(Answer::Routed(copies))) => {
+        // With a small work budget, later entries store copies that the response does not list.
+        (_, Some(Answer::Routed(copies))) if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS => {
             copies.iter().map(|(name, _)| if name == queue { 1 } else { paths }).sum()
         }
         (Call::PublishVia { .. }, Some(Answer::Refused(_) | Answer::NotDone(_))) => 0,

@@ -53,6 +53,7 @@ pub(super) fn applied_index(answer: &Answer) -> Option<u64> {
 pub(super) fn compare(log: &CommittedLog, facts: &Facts, mut asked: Vec<Asked<'_>>, report: &mut Report) {
     asked.sort_by_key(|asked| (asked.index, asked.op));
     let mut naive = Naive::default();
+    naive.entry_rows = Some(quorate_simpoint::entry_rows(quorate_machine::limits::ENTRY_ROWS));
     let mut next = log.first();
     for asked in asked {
         while next <= asked.index {

@@ -211,6 +211,8 @@ fn day() -> Day {
         session_timeout_ms: 0,
         name: String::new(),
         role: 0,
+        priority: 0,
+        discards: false,
         credit_bytes: 0,
     };
     let call = Call::Attach { queue: "q".into(), credit: 2, session_timeout_ms: 0 };

@@ -35,7 +35,7 @@ async fn publish(cx: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let (exchange, mut transaction) = (*rng.pick(&EXCHANGES), cx.client.transaction());
     let messages = rng.magnitude(1, 12);
     for _ in 0..messages {
-        let body = Bytes::from(vec![b'x'; rng.magnitude(1, 4000) as usize]);
+        let body = Bytes::from(vec![b'x'; rng.magnitude(1, 20_000) as usize]);
         transaction = transaction.publish_via(exchange, Message::new(body).subject(*rng.pick(&KEYS)), "");
     }
     let work = transaction.commit_skipping(*rng.pick(&[Tolerance::Unroutable, Tolerance::Rejected]));
@@ -49,7 +49,8 @@ async fn publish(cx: &Cx, rng: &mut Rng) -> Result<(), Answer> {
 }
 
 async fn consume(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Error> {
-    let builder = cx.client.raw_queue(queue).consumer().credit(CREDIT);
+    let builder = cx.client.raw_queue(queue).consumer().credit(CREDIT).priority(rng.below(2) as i32);
+    let builder = if rng.percent(30) { builder.discard_parked() } else { builder };
     let builder = match rng.below(3) {
         0 => builder.exclusive(),
         1 => builder.passive(),

@@ -15,7 +15,7 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Status", &["status"]),
     ("rpc Diagnose", &[]), // no part of the state: in `drills/`
     ("rpc Recover", &[]),  // loses what was acknowledged: in `drills/`
-    ("rpc Occupy", &[]), // no part of the state: the gateway calls it in `drills/amqp`
+    ("rpc Occupy", &[]),   // no part of the state: the gateway calls it in `drills/amqp`
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

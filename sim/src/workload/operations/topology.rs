@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use quorate_client::{Binding, DeadLetter, Exchange, ExchangeKind, OnFull, QueueOptions, QueueSettings};
+use quorate_client::{
+    Binding, DeadLetter, Exchange, ExchangeKind, OnFull, QueueOptions, QueueSettings, ReadyLimit,
+};
 
 use crate::history::{Answer, Call};
 use crate::seed::Rng;
@@ -19,6 +21,7 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
     if rng.percent(20) {
         (binding.target, binding.to_exchange) = (other.into(), true);
     }
+    binding.labels.extend(rng.percent(10).then(|| ("x-team".into(), "a".into())));
     let action = rng.below(28);
     let call = match action {
         0..=6 => Call::DeclareQueue { queue: queue.into() },
@@ -35,14 +38,22 @@ pub(crate) async fn call(cx: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answ
                     (rng.percent(20), rng.percent(40).then_some(Duration::from_secs(3)));
                 options.key_header = rng.percent(30).then(String::new);
                 options.dead_letter = Some(DeadLetter { exchange: other.into(), routing_key: None });
-                topology.declare_queue(queue, settings, options).await
+                (options.ready_limit, options.single_active) =
+                    (rng.percent(30).then(ReadyLimit::default), rng.percent(15));
+                match rng.percent(15) {
+                    true => topology.replace_options(queue, options).await,
+                    false => topology.declare_queue(queue, settings, options).await,
+                }
             }
             7..=10 => {
                 let mut exchange =
                     Exchange::new(name, *rng.pick(&[ExchangeKind::Direct, ExchangeKind::Headers]));
                 (exchange.auto_delete, exchange.alternate) =
                     (rng.percent(30), rng.percent(50).then(|| other.into()));
-                topology.declare_exchange(exchange).await
+                match rng.percent(15) {
+                    true => topology.replace_exchange(exchange).await,
+                    false => topology.declare_exchange(exchange).await,
+                }
             }
             11 => topology.unbind(binding).await,
             12 => topology.renew_queue(queue).await,

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use quorate_client::DeclaredQueue;
+use quorate_client::{DeclaredQueue, Outcome};
 
 use super::arguments::{Argument, Arguments};
 use super::vhost::{DURABLE_LABEL, POLICY_PREFIX};
 use crate::exception::Result;
 use crate::limits::CONSUMER_TIMEOUT;
+
+/// The shortest backoff that a subscription can have.
+pub(super) const NO_BACKOFF: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Default)]
 pub(crate) struct Consuming {
@@ -17,6 +20,7 @@ pub(crate) struct Consuming {
     /// A requeue is a failed attempt.
     pub(crate) counts_requeues: bool,
     pub(crate) is_quorum: bool,
+    has_backoff: bool,
     /// What `x-quorate-on-reject` says: whether to discard.
     on_reject: Option<bool>,
     is_amqp_queue: bool,
@@ -31,6 +35,7 @@ impl Consuming {
         let mut all = Self {
             timeout: CONSUMER_TIMEOUT,
             counts_requeues: sub.is_some_and(|sub| sub.max_attempts.is_some()),
+            has_backoff: sub.and_then(|sub| sub.backoff).is_none_or(|(_, longest)| longest > NO_BACKOFF),
             is_amqp_queue: queue.options.labels.contains_key(DURABLE_LABEL),
             has_dead_letter_exchange: queue.options.dead_letter.is_some(),
             own: own.clone(),
@@ -59,6 +64,11 @@ impl Consuming {
         if let Ok(new) = Self::of(queue, &self.own) {
             *self = new;
         }
+    }
+
+    /// A requeue that counts as a failed attempt.
+    pub(crate) fn retry(&self) -> Outcome {
+        if self.has_backoff { Outcome::retry() } else { Outcome::retry_after(Duration::ZERO) }
     }
 
     /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.

@@ -57,7 +57,7 @@ impl ExchangeSpec {
         let (current, stored) = futures::join!(topology.exchange(&self.name), vhost.stored_policies());
         let (current, stored) = (vhost.found(current)?, stored?);
         let wanted = self.resolve(vhost, &stored)?;
-        let kind = wanted.kind;
+        let (kind, is_new) = (wanted.kind, current.is_none());
         let current = match current {
             Some(current) => current,
             None if self.name.starts_with("amq.") => {
@@ -87,8 +87,12 @@ impl ExchangeSpec {
         let alternate =
             if received.is_some() { current.alternate.as_ref() } else { current.labels.get(ALTERNATE) };
         equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
-        // A user who lacks the grants for a new policy may still use the exchange.
-        drop(reconcile::exchange(vhost, &stored, &current).await);
+        // This applies a new policy, and makes the user an owner of the alternate exchange. A user who lacks
+        // the grants for that may still use the exchange.
+        let has_changed = reconcile::exchange(vhost, &stored, &current).await.unwrap_or(false);
+        if vhost.is_current() && !is_new && !has_changed && current.alternate.is_some() {
+            drop(topology.declare_exchange(current).await);
+        }
         Ok(())
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{DeclaredQueue, Exchange, NewQueue, QueueInfo};
+use quorate_terms::routing::STRATEGY_LABEL;
 
 use super::arguments::Arguments;
 use super::exchange::ALTERNATE;
@@ -73,18 +74,24 @@ pub(super) async fn queue(
     merge(&mut options.id_header, old_options.id_header, new_options.id_header);
     // Also for a queue from before format version 6.
     options.ready_limit = new_options.ready_limit;
-    // The dead-letter exchange comes before a limit that drops messages, and the labels last, so that a
-    // failure in between is repaired by the next attempt.
-    let has_new_options = options != *current;
-    if has_new_options {
-        vhost.check(topology.replace_options(&info.name, options.clone()).await)?;
+    if labels == current.labels && options == *current {
+        return Ok(false);
     }
-    if labels == current.labels {
-        return Ok(has_new_options);
+    // While the limits change, the queue has the dead-letter exchange and the strategy of either policy. The
+    // other labels come last, so that the next attempt repairs a failure in between.
+    let mut both = options.clone();
+    both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
+    let keeps = |(name, value): &(String, String)| name.ends_with(STRATEGY_LABEL) && value != "at-most-once";
+    both.labels.extend(labels.clone().into_iter().filter(keeps));
+    if both != *current {
+        vhost.check(topology.replace_options(&info.name, both.clone()).await)?;
     }
     update(vhost, info, old, new).await?;
     options.labels = labels;
-    vhost.check(topology.replace_options(&info.name, options).await).map(|()| true)
+    if options != both {
+        vhost.check(topology.replace_options(&info.name, options).await)?;
+    }
+    Ok(true)
 }
 
 async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -> Result {

@@ -1,12 +1,12 @@
 //! Maps a queue's arguments to its settings and options.
 
-use std::time::Duration;
 
 use quorate_client::{
     DeadLetter, DeliveryOrder, NewQueue, OnExhausted, OnFull, QueueOptions, ReadyLimit, Retain,
 };
 use quorate_terms::limits::DEATHS_MAX;
 
+use super::consuming::NO_BACKOFF;
 use super::arguments::{Argument, Arguments};
 use super::consuming::Consuming;
 use crate::exception::{PRECONDITION_FAILED, Result};
@@ -26,7 +26,7 @@ pub(super) fn settings(arguments: &Arguments, is_current: bool) -> Result<(NewQu
     let (mut overflow, mut exchange, mut key) = (OnFull::DropOldest, None, None);
     let has_defaults = is_current && arguments.get("x-queue-type") == Some("quorum");
     // AMQP requeues at once. A consumer's death is a node's here, and no fault of the message.
-    new.default_subscription.backoff = Some((Duration::from_millis(1), Duration::from_millis(1)));
+    new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
     let least = u64::from(!is_current);

@@ -132,6 +132,7 @@ impl Consumers {
         }
         (delivery.value, delivery.meta) = Default::default();
         let now = Instant::now();
+        source.refresh_rules(&self.shared, now);
         let held = Held { delivery, source: id, since: now, extended: now };
         match no_ack {
             true => self.unwritten.push_back((out_at, held)),
@@ -198,12 +199,14 @@ impl Consumers {
 
 impl Source {
     /// Asks in the background, since the answer may wait for an election.
-    fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
+    pub(super) fn refresh_rules(&mut self, shared: &Shared, now: Instant) {
         let (asked, answer) = &mut self.refresh;
         if let Some(Ok(Some(queue))) =
             answer.take_if(|task| task.is_finished()).and_then(|it| it.now_or_never())
         {
             self.rules.refresh(&queue);
+            self.discards = shared.vhost.is_current() && self.rules.discards();
+            self.session.set_discard_parked(self.discards);
         }
         if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {
             let (topology, queue) = (shared.vhost.client.topology(), std::sync::Arc::clone(&self.queue));

@@ -43,12 +43,15 @@ impl Consumers {
     /// Without a verdict, a transaction has settled it.
     fn finish(&mut self, held: Held, verdict: Option<Verdict>) {
         let Some(source) = self.sources.get_mut(&held.source) else { return };
+        if verdict == Some(Verdict::Reject) {
+            source.refresh_rules(&self.shared, tokio::time::Instant::now());
+        }
         source.held -= 1;
         let outcome = match verdict {
             None => return held.delivery.leave(),
             Some(Verdict::Ack) => Outcome::Ack,
             Some(Verdict::Reject) => Outcome::park(REJECTED),
-            Some(Verdict::Requeue) if source.rules.counts_requeues => Outcome::retry(),
+            Some(Verdict::Requeue) if source.rules.counts_requeues => source.rules.retry(),
             Some(Verdict::Requeue) => Outcome::release(),
         };
         source.is_dirty = true;

@@ -1,7 +1,9 @@
-//! Tests that no confirmed message is lost as a dead letter while its targets are full, deleted or unbound,
-//! and nodes crash. The check uses only what clients saw, so the reference model cannot excuse a loss.
+//! Tests that no confirmed message is lost while targets are full, deleted or unbound, the owner of the
+//! topology is deleted, and nodes crash. The check uses only what clients saw, so the reference model cannot excuse a loss.
 //!
 //! Each source queue holds one message, so every publish pushes the one before it out to the targets.
+
+mod one_shot;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -10,13 +12,14 @@ use std::rc::Rc;
 
 use bytes::{Buf as _, Bytes};
 use quorate_client::{
-    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Forward, NewQueue, OnFull, QueueOptions,
-    QueueSettings, Reason, SubscriptionSettings,
+    Binding, Client, DeadLetter, Error, Exchange, ExchangeKind, Forward, Grant, Message, NewQueue, NewUser,
+    OnFull, Permission, QueueOptions, QueueSettings, Reason, SubscriptionSettings,
 };
 
-use super::harness::{Outcome, Stage, ms};
+use super::harness::{LOAD, OPERATOR, Outcome, Stage, ms};
 use super::orders::bodies;
 use crate::disk::Loss;
+use crate::world::{GUEST, ROOT, Seeded, token_of};
 
 /// Has a forward rule to [`FORWARDED`].
 const WITH_RULE: &str = "with-rule";
@@ -26,10 +29,13 @@ const WITH_EXCHANGE: &str = "with-exchange";
 const GATE: &str = "gate";
 const FAN_OUT: [&str; 2] = ["fan-a", "fan-b"];
 const TARGETS: [&str; 3] = [FORWARDED, FAN_OUT[0], FAN_OUT[1]];
+/// Get each message directly from an exchange.
+const DIRECT: [&str; 4] = ["direct-a", "direct-b", "direct-c", "direct-d"];
 const ROUNDS: u64 = 24;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    stage.ask("declare the topology", declare)?;
+    let ledger = prepare(stage)?;
+    let owner_leaves = stage.rng.below(ROUNDS / 2);
     stage.ask("delete a target", async |client| match client.queues().delete(FORWARDED).await {
         Err(error) if error.reason() == Some(&Reason::UnknownQueue) => Ok(()),
         deleted => deleted,
@@ -37,7 +43,15 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let (next, mut confirmed) = (Rc::new(Cell::new(0)), BTreeSet::new());
     for round in 0..ROUNDS {
         confirmed.extend(publish(stage, &next)?);
-        match stage.rng.below(6) {
+        if round == owner_leaves {
+            stage.ask("delete the topology's owner", async |client| {
+                match client.users().delete(GUEST).await {
+                    Err(error) if error.reason() == Some(&Reason::UnknownUser) => Ok(()),
+                    deleted => deleted,
+                }
+            })?;
+        }
+        match stage.rng.below(7) {
             0 | 1 => {
                 let (queue, limit) = (*stage.rng.pick(&TARGETS), stage.rng.between(1, 3 * round + 2));
                 set_limit(stage, queue, limit)?;
@@ -51,16 +65,49 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 stage.world.crash(leader, loss);
                 stage.heal()?;
             }
+            5 => {
+                let node = stage.any_node();
+                stage.fail_power_within(node, 50);
+            }
             _ => stage.wait(ms(300))?,
         }
     }
     publish(stage, &next)?; // pushes the last confirmed message out of its source
+    ledger.close();
     set_bound(stage, true)?;
     TARGETS.into_iter().try_for_each(|queue| set_limit(stage, queue, 10_000))?;
     stage.heal()?;
     // Two of the longest retry intervals: one for the exchange, one for its queues.
     stage.wait(ms(12_000))?;
-    TARGETS.into_iter().try_for_each(|queue| check(stage, queue, &confirmed))
+    TARGETS.into_iter().chain(DIRECT).try_for_each(|queue| check(stage, queue, &confirmed))?;
+    ledger.check(stage)
+}
+
+/// Creates users and topology, and starts the one-shot calls.
+fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
+    let application = Grant::queue("*", [Permission::Manage, Permission::Publish, Permission::Consume]);
+    for (name, grant) in [(ROOT, Grant::admin()), (GUEST, application)] {
+        let user =
+            NewUser { password: None, token: Some(("known".into(), token_of(name))), grants: vec![grant] };
+        stage.ask("create a user", move |client| {
+            let user = user.clone();
+            async move { client.users().create(name, user).await }
+        })?;
+    }
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    stage.ask("declare the topology", move |root| {
+        declare(root, host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST).expect("valid settings"))
+    })?;
+    stage.ask("create the queue for requests", one_shot::declare)?;
+    let (ledger, books) = (Rc::<one_shot::Ledger>::default(), Rc::clone(&stage.books));
+    let (own, nodes, host) =
+        (Rc::clone(&ledger), stage.world.nodes.clone(), Rc::clone(&stage.world.clients[LOAD]));
+    stage.world.kill_client(LOAD);
+    stage.assign(LOAD, move |client| {
+        let requests = Rc::clone(&own).work(nodes.clone(), host.rng());
+        futures::FutureExt::map(futures::future::join(Rc::clone(&books).work(client), requests), drop)
+    });
+    Ok(ledger)
 }
 
 fn limited(max_length: u64, on_full: OnFull) -> QueueSettings {
@@ -73,8 +120,13 @@ fn gate() -> Binding {
     binding
 }
 
-async fn declare(client: Client) -> Result<(), Error> {
-    let topology = client.topology();
+/// A forward rule stops with its owner, so that one is the administrator's.
+async fn declare(root: Client, owner: Client) -> Result<(), Error> {
+    let topology = owner.topology();
+    for queue in DIRECT {
+        topology.declare_queue(queue, NewQueue::default(), QueueOptions::default()).await?;
+        topology.bind(Binding::new("amq.direct", queue, "all")).await?;
+    }
     for queue in TARGETS {
         topology.declare_queue(queue, limited(2, OnFull::Reject), QueueOptions::default()).await?;
     }
@@ -88,7 +140,7 @@ async fn declare(client: Client) -> Result<(), Error> {
     let forward = Forward { dropped: Some(FORWARDED.into()), ..Forward::default() };
     let default_subscription = SubscriptionSettings { forward, ..SubscriptionSettings::default() };
     let new = NewQueue { settings: limited(1, OnFull::DropOldest), default_subscription };
-    topology.declare_queue(WITH_RULE, new, QueueOptions::default()).await
+    root.topology().declare_queue(WITH_RULE, new, QueueOptions::default()).await
 }
 
 /// Returns the confirmed numbers. An attempt with an unknown outcome is repeated with new ones.
@@ -103,6 +155,10 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
                     let body = Bytes::copy_from_slice(&number.to_be_bytes());
                     transaction = transaction.publish(&client.raw_queue(source), body);
                 }
+                // Some are large enough for the queues to share one copy.
+                let body = number.to_be_bytes().repeat(if number % 16 == 0 { 2100 } else { 1 });
+                transaction =
+                    transaction.publish_via("amq.direct", Message::new(body.into()).subject("all"), "");
             }
             Box::pin(transaction.commit()).await.map(|_| first..first + count)
         }
