@@ -299,7 +299,8 @@ fn of_operations() -> Vec<Pinned> {
 fn of_exchanges() -> Vec<Pinned> {
     let imported = "exchanges:number queues:number bindings:number policies:number";
     let policy = "name:text pattern:text apply-to:text priority:number definition:object";
-    let exchange = "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
+    let exchange =
+        "name:text kind:text auto_delete:bool internal:bool delays:bool alternate:text|null labels:texts";
     vec![
         ("amqp import", imported.into(), &["amqp import {dir}/amqp"]),
         ("amqp policies", policy.into(), &["amqp policies"]),
@@ -395,8 +396,11 @@ fn json_output_matches_the_pinned_keys_and_types() {
     let _held = more(&cluster);
     let (mut wrong, mut token) = (Vec::new(), None::<PathBuf>);
     let dir = cluster.dir().to_str().expect("a path in UTF-8");
-    cluster.file("amqp", r#"{"queues":[{"name":"mail","durable":true}],
-        "policies":[{"name":"short","pattern":"^mail$","definition":{"max-length":9}}]}"#);
+    cluster.file(
+        "amqp",
+        r#"{"queues":[{"name":"mail","durable":true}],
+        "policies":[{"name":"short","pattern":"^mail$","definition":{"max-length":9}}]}"#,
+    );
     let pw = cluster.file("pw", "correct horse\n");
     fs::set_permissions(pw, fs::Permissions::from_mode(0o600)).expect("a mode");
     for (verb, shape, commands) in verbs() {

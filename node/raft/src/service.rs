@@ -384,7 +384,9 @@ impl Peer for PeerApi {
         let report = replica.health().report();
         let mut response = match answered.ok().transpose().map_err(fatal)? {
             // A replica with a stalled disk does not count towards the leader's quorum.
-            Some(Ok(_)) if report.is_stalled(replica.settings().log_stall_after) => wire::AppendResponse::default(),
+            Some(Ok(_)) if report.is_stalled(replica.settings().log_stall_after) => {
+                wire::AppendResponse::default()
+            }
             answer => answer.map(append_answer).unwrap_or_default(),
         };
         if buggify("raft/service/lose_heartbeat") {

@@ -38,7 +38,13 @@ impl Naive {
                 let sub = self.sub_of(queue, sub);
                 let held = sub.judge(command.consumer, range, &mut refused);
                 let reason = reason.map_or("", String::as_str);
-                left.extend(sub.carry_out(range, &held, (reason, &discarding, is_current), now_ms, &mut effects));
+                left.extend(sub.carry_out(
+                    range,
+                    &held,
+                    (reason, &discarding, is_current),
+                    now_ms,
+                    &mut effects,
+                ));
             }
         }
         let revoked = effects.iter().filter_map(|effect| match effect {

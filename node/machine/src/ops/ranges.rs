@@ -7,9 +7,9 @@ use crate::command::{Outcome, Settings, SettleRange};
 use crate::limits::{BACKOFF_MS_MAX, LEASE_MS_MAX, LEASE_MS_MIN, REASON_BYTES_MAX};
 use crate::reply::{NotSettled, Problem, Refusal};
 use crate::store::{Store, StoreError};
+use crate::subs::requeue::Again;
 use crate::subs::runs::{self, Run, State};
 use crate::tables::SubId;
-use crate::subs::requeue::Again;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 

@@ -47,9 +47,9 @@ pub(crate) fn fail<S: Store>(
     failures::note(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
         let state = match failed.again {
- Again::At(at_ms) => State::Retrying { at_ms },
- Again::Now | Again::Expired => State::Ready,
-};
+            Again::At(at_ms) => State::Retrying { at_ms },
+            Again::Now | Again::Expired => State::Ready,
+        };
         let attempt = part.attempt.saturating_add(1);
         // Whoever had it is there to say so.
         return go_back(tx, sub, Run { attempt, deaths: 0, ..part }, state, behind);

@@ -1,14 +1,13 @@
 //! Maps a queue's arguments to its settings and options.
 
-
 use quorate_client::{
     DeadLetter, DeliveryOrder, NewQueue, OnExhausted, OnFull, QueueOptions, ReadyLimit, Retain,
 };
 use quorate_terms::limits::DEATHS_MAX;
 
-use super::consuming::NO_BACKOFF;
 use super::arguments::{Argument, Arguments};
 use super::consuming::Consuming;
+use super::consuming::NO_BACKOFF;
 use crate::exception::{PRECONDITION_FAILED, Result};
 
 /// RabbitMQ 4's defaults for quorum queues: 20 redeliveries, and priorities above 4 count as high.

@@ -138,7 +138,9 @@ impl Consumers {
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
-                Some(source) => held.delivery.settle_later(source.rules.retry().because("its channel was closed")),
+                Some(source) => {
+                    held.delivery.settle_later(source.rules.retry().because("its channel was closed"))
+                }
                 None => held.delivery.leave(),
             }
         }
