@@ -251,7 +251,7 @@ async fn listen_and_serve(
 ) -> Result<Started, StartError> {
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
     let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
-    let health = bind(&*ports.http, &config.http_addr, "health").await?;
+    let health = bind(&*ports.http, &config.http_addr, "HTTP").await?;
     let amqp = OptionFuture::from(config.amqp_addr.as_ref().map(|addr| bind(&*ports.clients, addr, "AMQP")));
     let amqp = amqp.await.transpose()?;
     let peer_port = peers.local_addr().map_err(|e| listen_error(&config.peer_addr, "peers", e))?.port();

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use crate::harness::curl::Curl;
 use crate::harness::network::{Network, address};
-use crate::harness::{Command, Dev, ports};
+use crate::harness::{Command, Dev, ports, s, until};
 
 fn curl(url: &str) -> String {
     Command::of("curl", "", &["-sSf", "--noproxy", "*", url]).run().ok().stdout
@@ -79,4 +79,35 @@ fn listen_on_all_addresses_serves_clients_but_not_peers() {
         assert_eq!(statuses, [200, 403]);
         assert!(dev.interrupt().stderr.contains("listening on 0.0.0.0 without TLS"));
     });
+}
+
+#[test]
+fn dev_warns_if_it_starts_fewer_nodes_than_are_stored_and_stops_quietly() {
+    let scratch = tempfile::tempdir().unwrap();
+    let flags = ["--data-dir", scratch.path().to_str().unwrap()];
+    let first = Dev::start(3, &flags, scratch.path());
+    first.quorate(&["queue", "create", "orders"]).ok();
+    let stderr = first.interrupt().ok().stderr;
+    assert!(!stderr.contains("is down") && !stderr.contains("holds 3 nodes"), "{stderr}");
+    assert!(
+        Dev::start(1, &["--ephemeral", flags[0], flags[1]], scratch.path())
+            .interrupt()
+            .stderr
+            .contains("is not used")
+    );
+    let port = ports::free_row(10).to_string();
+    let alone = Command::new("", &["dev", "--nodes", "1", "--port-base", &port, flags[0], flags[1]]).start();
+    until("the warning", s(30), || alone.complained().contains("holds 3 nodes").then_some(()));
+}
+
+#[test]
+fn secure_dev_quotes_paths_and_names_a_token_file_that_does_not_match() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path().join("my data");
+    let flags = ["--secure", "--data-dir", dir.to_str().unwrap()];
+    let said = Dev::start(1, &flags, scratch.path()).interrupt().ok().stdout;
+    assert!(said.contains(&format!("QUORATE_TOKEN_FILE='{}/admin.token'", flags[2])), "{said}");
+    std::fs::remove_file(dir.join("admin.token")).unwrap();
+    let again = Command::new("", &[&["dev", "--nodes", "1", "--port-base", "0"], &flags[..]].concat());
+    again.run().fails(1, &["already has users", "admin.token"]);
 }

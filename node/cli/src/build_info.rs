@@ -17,6 +17,8 @@ pub(super) static VERSION: LazyLock<String> = LazyLock::new(|| {
 
 pub(super) fn warn_if_unoptimised() {
     if env!("QUORATE_BUILD_OPT_LEVEL") == "0" {
-        warn("this build is not optimised; to measure speed, build with `cargo build --release`");
+        warn(
+            "this build is not optimised; to measure speed, use `cargo run --release` or target/release/quorate",
+        );
     }
 }

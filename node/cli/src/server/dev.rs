@@ -14,12 +14,17 @@ use super::secured::Secured;
 use super::serve::{fit_descriptors, not_started};
 use crate::output::{note, print_line, warn};
 use crate::stop::Stop;
+use crate::terminal::quoted;
 use crate::{Failure, build_info};
 
 /// Distance between the ports of two nodes.
 const PORTS_PER_NODE: u16 = 10;
 /// So many of them are used: for clients, peers and health.
 const PORTS_USED: usize = 3;
+
+const DATA_DIR: &str = "./quorate-data";
+/// The nodes stop together, which these modules would report as failures of each other.
+const LOG: &str = "warn,quorate_raft::failover=error,openraft::raft::raft_inner=off";
 
 /// The peer ports always listen here, because all nodes are in one process.
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -42,7 +47,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     /// Directory for the nodes' data, reused at the next start
-    #[arg(long, default_value = "./quorate-data", value_name = "DIR")]
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
     /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for peers and
     /// HTTP; 0: pick free ports and print them
@@ -72,14 +77,18 @@ pub struct Args {
 
 fn ip(text: &str) -> Result<IpAddr, &'static str> {
     let problem = "expected an IP address such as 0.0.0.0 or ::1; --port-base sets the ports";
-    if text == "localhost" { Ok(LOOPBACK) } else { text.trim_matches(['[', ']']).parse().or(Err(problem)) }
+    if text == "localhost" {
+        Ok(LOOPBACK)
+    } else {
+        text.trim_matches(['[', ']']).parse().map(|ip: IpAddr| ip.to_canonical()).or(Err(problem))
+    }
 }
 
 impl Args {
     fn check_listen(&self) -> Result<(), Failure> {
         if !self.listen.is_loopback() && !self.secure && !self.insecure {
             return Err(Failure::usage(
-                format!("refusing to listen on {} without authentication", self.listen),
+                format!("refusing to listen on {} without TLS and authentication", self.listen),
                 "add --secure for TLS and an administrator, or --insecure on a trusted network",
             ));
         }
@@ -92,7 +101,25 @@ impl Args {
         if self.insecure && !self.listen.is_loopback() {
             warn(&format!("listening on {} without TLS; until there are users, access is open", self.listen));
         }
+        if self.secure && self.listen.is_unspecified() {
+            warn(
+                "the certificates cover only localhost; for other hosts, give --listen the address that they use",
+            );
+        }
         Ok(())
+    }
+
+    fn check_data_dir(&self) {
+        let dir = self.data_dir.display();
+        let stored = (1..=9).rfind(|node| self.data_dir.join(format!("n{node}")).exists()).unwrap_or(0);
+        if self.ephemeral && self.data_dir != Path::new(DATA_DIR) {
+            warn(&format!("--ephemeral keeps no data, so {dir} is not used"));
+        } else if !self.ephemeral && stored > self.nodes {
+            warn(&format!(
+                "{dir} holds {stored} nodes, and the cluster starts only if a majority runs; \
+                 use --nodes {stored}, or another --data-dir"
+            ));
+        }
     }
 
     /// Where a client on this host connects.
@@ -117,7 +144,8 @@ impl Drop for Ephemeral {
 /// Runs until Ctrl-C or SIGTERM, or until its terminal is closed.
 pub async fn run(args: Args) -> Result<(), Failure> {
     args.check_listen()?;
-    let log = Log { levels: log::levels("warn").map_err(wrong_log)?, is_json: false };
+    args.check_data_dir();
+    let log = Log { levels: log::levels(LOG).map_err(wrong_log)?, is_json: false };
     log::to_stderr(log);
     let mut parts = Components {
         http_api: Some(quorate_http::routes),
@@ -161,7 +189,8 @@ pub async fn run(args: Args) -> Result<(), Failure> {
                 nodes.iter().map(|n| format!("{scheme}://{}", n.client_addr())).collect();
             let commands = match &secured {
                 Some(secured) => secured.open(&endpoints).await?.to_vec(),
-                None => Vec::new(),
+                None if args.host() == LOOPBACK => Vec::new(),
+                None => vec![format!("export QUORATE_ENDPOINT={}", quoted(&endpoints[0]))],
             };
             print_line(&format!("ready {}", endpoints.join(",")))?;
             if args.port_base == 0 {

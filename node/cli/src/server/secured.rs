@@ -11,6 +11,7 @@ use quorate_node::config::{self, Config};
 use quorate_node::service::access::credentials::Secret;
 use quorate_tls::Identity;
 
+use crate::terminal::quoted;
 use crate::{Failure, secret, tls};
 
 const ADMIN: &str = "admin";
@@ -74,11 +75,21 @@ impl Secured {
             Client::builder().endpoints(endpoints).tls(Tls::new().ca(&ca)).token(self.token.as_str());
         let token = Some(("dev".to_owned(), self.token.clone()));
         let admin = NewUser { token, grants: vec![Grant::admin()], password: None };
-        match client.build()?.users().create(ADMIN, admin).await {
+        let users = client.build()?.users();
+        // The file may hold the token of an administrator who was created by hand.
+        let is_ours = self.token.as_str().splitn(3, '_').nth(2) == Some(ADMIN);
+        match if is_ours { users.create(ADMIN, admin).await } else { users.list().await.map(drop) } {
             Err(Error::Refused(refusal)) if refusal.reason == Reason::UserExists => {}
+            Err(Error::Refused(refusal)) if refusal.reason == Reason::Unauthenticated => {
+                let file = self.token_file.display();
+                return Err(Failure::new(
+                    format!("the cluster already has users, and {file} is not a token of theirs"),
+                    format!("write an administrator's token to {file}, or choose another --data-dir"),
+                ));
+            }
             done => done?,
         }
-        let (ca, token) = (ca.display(), self.token_file.display());
+        let [ca, token] = [&ca, &self.token_file].map(|path| quoted(&path.to_string_lossy()).into_owned());
         Ok([
             format!(
                 "export QUORATE_ENDPOINT={} QUORATE_CA_CERT={ca} QUORATE_TOKEN_FILE={token}",
