@@ -76,9 +76,19 @@ def policy(name, **definition):
     return {"name": name, "pattern": f"^{name}", "definition": definition}
 
 
-def test_a_federation_policy_is_imported_with_a_warning(node, file):
-    done = node.run("amqp", "import", file(policies=[policy(unique(), federation_upstream="far")]))
-    assert (done.returncode, "no effect" in done.stderr) == (0, True)
+@pytest.mark.parametrize("key", ["federation-upstream", "max-lenght"])
+def test_a_policy_key_without_effect_is_imported_with_a_warning(node, file, key):
+    done = node.run("amqp", "import", file(policies=[policy(unique(), expires=9000, **{key: "far"})]))
+    assert (done.returncode, f"no effect: {key}\n" in done.stderr) == (0, True)
+
+
+def test_the_lower_limit_of_a_policy_and_an_argument_applies(node, client, file):
+    queues = [client.queue(f"{(name := unique())}.old", max_length=3)]
+    node.cli("amqp", "import", file(policies=[policy(name, max_length=2)]))
+    queues += [client.queue(f"{name}.{limit}", max_length=limit) for limit in (1, 3)]
+    for queue in queues:
+        client.publish(queue, "abcd")
+    assert [client.drain(queue) for queue in queues] == ["cd", "d", "cd"]
 
 
 def test_a_policy_reaches_old_and_new_topology_on_every_node_until_it_is_deleted(trio, file):

@@ -194,15 +194,7 @@ impl Dispatcher {
         frame: Frame,
         memory: Option<Permit>,
     ) -> Result<Option<(Request, usize)>> {
-        let Some(open) = self.channels.get_mut(&id) else {
-            let why = CHANNEL_ERROR.with("expected 'channel.open'");
-            return match frame {
-                // Both sides closed it at the same time.
-                Frame::Method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)), _) => Ok(None),
-                Frame::Method(method, _) => Err(why.during(ids(&method))),
-                _ => Err(why),
-            };
-        };
+        let Some(open) = self.channels.get_mut(&id) else { return on_closed_channel(frame).map(|()| None) };
         let (message, body, size) = match (std::mem::take(&mut open.expects), frame) {
             (
                 Expects::Method | Expects::Skipped,
@@ -292,5 +284,15 @@ impl Dispatcher {
             self.channels.remove(&id);
         }
         Ok(())
+    }
+}
+
+fn on_closed_channel(frame: Frame) -> Result {
+    let why = CHANNEL_ERROR.with("expected 'channel.open'");
+    match frame {
+        // Both sides closed it at the same time.
+        Frame::Method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)), _) => Ok(()),
+        Frame::Method(method, _) => Err(why.during(ids(&method))),
+        _ => Err(why),
     }
 }

@@ -47,6 +47,19 @@ impl TryFrom<Value> for Arguments {
 }
 
 impl Arguments {
+    /// These override a policy's. As in RabbitMQ, the lower of two limits applies instead.
+    pub(super) fn over(self, mut policy: Self) -> Self {
+        let limits = ["x-delivery-limit", "x-expires", "x-max-length", "x-max-length-bytes", "x-message-ttl"];
+        for (name, value) in self.0 {
+            let number = |text: Option<&str>| text?.parse::<u64>().ok();
+            let both = number(policy.get(&name)).zip(number(value.as_deref()));
+            if !limits.contains(&name.as_str()) || both.is_none_or(|(theirs, own)| own < theirs) {
+                policy.0.insert(name, value);
+            }
+        }
+        policy
+    }
+
     /// Those that have a value.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Argument<'_>> {
         self.0.iter().filter_map(|(name, value)| Some(Argument { name, value: value.as_deref()? }))

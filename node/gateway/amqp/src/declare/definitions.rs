@@ -120,9 +120,10 @@ impl Definitions {
                 ),
             ),
         ];
-        let ignored = self.policies.iter().filter(|policy| policy.has_unsupported_keys());
-        let ignored =
-            ignored.map(|it| format!("policy {:?}: federation and stream settings have no effect", it.name));
+        let ignored = self.policies.iter().filter_map(|policy| {
+            let keys = policy.unsupported_keys().join(", ");
+            (!keys.is_empty()).then(|| format!("policy {:?}: these keys have no effect: {keys}", policy.name))
+        });
         all.into_iter().filter(|(count, _)| *count > 0).map(|(_, warning)| warning).chain(ignored).collect()
     }
 

@@ -8,6 +8,11 @@ use super::arguments::Arguments;
 use super::settings::settings;
 use super::vhost::{POLICY_PREFIX, STORED_POLICY_LABEL};
 
+/// RabbitMQ's keys that apply to queues here.
+const KEYS: &str = "consumer-timeout dead-letter-exchange dead-letter-routing-key dead-letter-strategy \
+                    delivery-limit expires max-length max-length-bytes max-priority message-ttl overflow \
+                    queue-type single-active-consumer";
+
 /// Policies, the highest priority first.
 #[derive(Debug, Default)]
 pub struct Policies(Vec<(Pattern, Policy)>);
@@ -101,10 +106,11 @@ impl Policy {
         self.priority
     }
 
-    /// Whether it asks for federation or streams, which do not exist here.
-    pub(super) fn has_unsupported_keys(&self) -> bool {
-        let prefixes = ["x-federation-", "x-stream-", "x-max-age", "x-shards-per-node"];
-        self.arguments(false).iter().any(|one| prefixes.iter().any(|prefix| one.name.starts_with(prefix)))
+    /// Its keys that have no effect, such as misspelt ones and those of federation.
+    pub(super) fn unsupported_keys(&self) -> Vec<String> {
+        let keys = self.arguments(false).0.into_keys().map(|name| name["x-".len()..].to_owned());
+        keys.filter(|key| !key.starts_with("quorate-") && !KEYS.split(' ').any(|known| known == key))
+            .collect()
     }
 
     /// As its namespace stores it. The pattern stands in for a missing name.

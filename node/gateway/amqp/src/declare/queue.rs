@@ -63,8 +63,8 @@ impl QueueSpec {
             own.0.entry("x-queue-type".into()).or_insert(Some(kind));
         }
         let policy = vhost.policy(stored, Target::of_queue(own.get("x-queue-type")), &self.name);
-        let mut all = policy.as_ref().map(|policy| policy.arguments.clone()).unwrap_or_default();
-        all.0.extend(own.0.clone());
+        let all =
+            own.clone().over(policy.as_ref().map(|policy| policy.arguments.clone()).unwrap_or_default());
         let (new, mut options) = settings(&all, vhost.is_current())?;
         check(&new)?;
         options.labels = own.labels("").chain(policy.iter().flat_map(Applied::labels)).collect();

@@ -36,14 +36,15 @@ fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
     kept.chain(policy.iter().flat_map(Applied::labels).filter(|(name, _)| changes(name))).collect()
 }
 
-/// The policy's arguments, overridden by the declaration's.
+/// The arguments of the declaration and its policy together.
 fn arguments(labels: &Labels) -> Arguments {
     let named = |(name, value): (&String, &String)| {
         (name.strip_prefix(POLICY_PREFIX).unwrap_or(name).to_owned(), Some(value.clone()))
     };
     let (policy, own): (Vec<_>, Vec<_>) =
         labels.iter().partition(|(name, _)| name.starts_with(POLICY_PREFIX));
-    Arguments(policy.into_iter().chain(own).map(named).collect())
+    let [policy, own] = [policy, own].map(|labels| Arguments(labels.into_iter().map(named).collect()));
+    own.over(policy)
 }
 
 fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
