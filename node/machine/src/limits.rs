@@ -75,6 +75,8 @@ pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 /// Longest wait before a blocked outbox is tried again.
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
+/// How long the automatic deletion of a queue is postponed while it has pending copies.
+pub const DELETION_RETRY_MS: u64 = 1000;
 
 /// What the keys, index row and owners of an exchange or binding count against the byte quota.
 pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;

@@ -10,12 +10,19 @@ use crate::reply::Refusal;
 use crate::shared;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Ids, Outbox, Queue, Unsent};
-use crate::tables::{Blocked, Key, key};
+use crate::tables::{Blocked, Key, QueueId, key};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 
 /// Whether earlier copies wait for the same target, so that these have to wait behind them.
 pub(crate) fn exists<S: Store>(tx: &Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
     Ok(tx.rows.get(&key::outbox(of))?.is_some())
+}
+
+/// Whether deleting a queue now could discard its dead letters or forwarded copies.
+pub(crate) fn has_outbound<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<bool, StoreError> {
+    let Queue { pending, inbound, .. } = *tx.queue(id)?;
+    Ok(tx.version >= OUTBOXES && (pending > inbound || tx.unsent.iter().any(|one| one.source() == id)))
 }
 
 /// Appends copies to their outbox. `blocked` matters only for a new outbox.

@@ -1,6 +1,7 @@
 //! Queue options, the lifetime of queues, and consumer roles.
 
 use quorate_machine::command::{Attach, DeclareQueue, DeleteQueue, QueueOptions, RemoveQueue, Role};
+use quorate_machine::limits::DELETION_RETRY_MS;
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
 use crate::naive::{At, Consumer, Naive};
@@ -77,7 +78,7 @@ impl Naive {
         if command.if_unused && self.active(id).count() > 0 {
             return Err(Refusal::InUse { name, what: "consumers" });
         }
-        if command.if_empty && !is_empty {
+        if command.if_empty && (!is_empty || self.has_outbound(id)) {
             return Err(Refusal::InUse { name, what: "messages" });
         }
         self.delete_by_id(id);
@@ -111,11 +112,25 @@ impl Naive {
         let QueueOptions { auto_delete, expires_ms, .. } = declared.options;
         declared.expires_at_ms = (is_unused && expires_ms > 0).then_some(self.now_ms + expires_ms);
         if auto_delete && had_consumer && is_unused {
-            self.delete_by_id(id);
+            self.delete_unused(id);
         }
     }
 
-    pub(crate) fn delete_by_id(&mut self, id: u64) {
+    fn has_outbound(&mut self, id: u64) -> bool {
+        self.note_given_up();
+        let is_new = self.given_up.iter().any(|one| one.from.0 == id);
+        self.has_outboxes && (is_new || self.pending(id).0 > self.inbound(id))
+    }
+
+    pub(crate) fn delete_unused(&mut self, id: u64) {
+        if !self.has_outbound(id) {
+            return self.delete_by_id(id);
+        }
+        let queue = self.queues.values_mut().find(|queue| queue.id == id).expect("it exists");
+        queue.declared.expires_at_ms = Some(self.now_ms + DELETION_RETRY_MS);
+    }
+
+    fn delete_by_id(&mut self, id: u64) {
         let (namespace, name) =
             parts(self.queues.iter().find(|(_, queue)| queue.id == id).expect("it exists").0);
         self.delete(&DeleteQueue { namespace: namespace.into(), name: name.into() }).expect("it exists");

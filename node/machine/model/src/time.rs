@@ -242,7 +242,7 @@ impl Naive {
                 }
                 self.producers.retain(|id, row| *id != due.first || row.look_at_ms > now_ms);
             }
-            Kind::Unused => self.delete_by_id(due.queue),
+            Kind::Unused => self.delete_unused(due.queue),
             Kind::Outbox => self.due_outboxes.push(due.first),
             Kind::Kv => self.expire_key(due.time_ms),
             _ => {}

@@ -6,6 +6,7 @@ use crate::error::Done;
 use crate::exchanges;
 use crate::lookup;
 use crate::names::Name;
+use crate::outbox;
 use crate::reply::{Refusal, Reply};
 use crate::routes;
 use crate::store::{Read, Store, StoreError};
@@ -24,7 +25,7 @@ pub(crate) fn delete_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteQueue) 
 pub(crate) fn remove_queue<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveQueue) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
     let queue = tx.queue(id)?.clone();
-    let (mut has_consumers, mut has_messages) = (false, false);
+    let (mut has_consumers, mut has_messages) = (false, outbox::has_outbound(tx, id)?);
     for sub in &queue.subs {
         let sub = tx.sub(SubId { queue: id, sub: *sub })?;
         has_consumers |= sub.active() > 0;

@@ -7,6 +7,7 @@ use super::delete_queue::delete;
 use crate::command::{DeclareQueue, QueueOptions, RenewQueue};
 use crate::error::{Done, Stop};
 use crate::exchanges::options;
+use crate::limits::DELETION_RETRY_MS;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError};
@@ -15,7 +16,7 @@ use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
-use crate::{lookup, owner};
+use crate::{lookup, outbox, owner};
 
 pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue) -> Done {
     let DeclareQueue { create, options, replace } = command;
@@ -90,21 +91,40 @@ pub(super) fn used<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, had_consumer: bool
     if tx.version < crate::versions::EXCHANGES {
         return Ok(());
     }
-    let Some(mut row) = options::of(tx, id)? else { return Ok(()) };
+    let Some(row) = options::of(tx, id)? else { return Ok(()) };
     let mut is_consumed = false;
     for sub in tx.queue(id)?.subs.clone() {
         is_consumed |= tx.sub(SubId { queue: id, sub })?.active() > 0;
     }
     if row.options.auto_delete && had_consumer && !is_consumed {
-        return delete(tx, id, Name::stored(&row.name)?);
+        return delete_unused(tx, id, row);
     }
-    if row.options.expires_ms == 0 {
+    let expires_ms = row.options.expires_ms;
+    if expires_ms == 0 && row.expires_at_ms == 0 {
         return Ok(());
     }
+    expire_after(tx, id, row, if is_consumed { 0 } else { expires_ms })
+}
+
+/// Nobody asked for this deletion, so it waits until the queue's pending copies are delivered.
+fn delete_unused<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, row: Options) -> Result<(), StoreError> {
+    match outbox::has_outbound(tx, id)? {
+        true => expire_after(tx, id, row, DELETION_RETRY_MS),
+        false => delete(tx, id, Name::stored(&row.name)?),
+    }
+}
+
+/// `after_ms` of 0 cancels the expiry.
+fn expire_after<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    mut row: Options,
+    after_ms: u64,
+) -> Result<(), StoreError> {
     tx.rows.delete(&key::deadline_unused(row.expires_at_ms, id))?;
     row.expires_at_ms = 0;
-    if !is_consumed {
-        row.expires_at_ms = tx.now_ms.saturating_add(row.options.expires_ms);
+    if after_ms > 0 {
+        row.expires_at_ms = tx.now_ms.saturating_add(after_ms);
         tx.rows.insert(&key::deadline_unused(row.expires_at_ms, id), Bytes::new())?;
     }
     tx.put_message(&key::options(id), &row)
@@ -122,5 +142,5 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<()
         first: 0,
         end: 1,
     });
-    delete(tx, id, Name::stored(&row.name)?)
+    delete_unused(tx, id, row)
 }

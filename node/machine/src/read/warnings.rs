@@ -1,4 +1,4 @@
-//! Finds a queue's forward rules, routes and topology that do not work as they are set, and its blocked copies.
+//! Finds a queue's forward rules, routes and topology that do not work as configured, and its blocked copies.
 
 use std::collections::BTreeSet;
 

@@ -3,12 +3,13 @@
 
 use prost::Message as _;
 use quorate_machine::command::{
-    Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Exchange,
-    Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions, QueueSettings,
-    ReadyLimit, UpdateQueue, UpdateSub, User,
+    Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue, Detach,
+    Exchange, Forward, Grant, Label, OnFull, Op, Permission, Publish, Purge, PutUser, QueueOptions,
+    QueueSettings, ReadyLimit, RemoveQueue, UpdateQueue, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Stat, Warning};
+use quorate_machine::reply::Refusal;
 use quorate_machine::tables::{Blocked, Table};
 
 use crate::both::Both;
@@ -132,6 +133,33 @@ fn copies_for_a_deleted_target_arrive_when_it_is_recreated() {
     both.run(target("dead", 9));
     both.wait();
     assert_eq!(both.bodies("dead"), "ab");
+}
+
+#[test]
+fn queue_is_not_deleted_automatically_or_as_empty_while_its_dead_letters_are_pending() {
+    for (auto_delete, expires_ms) in [(true, 0), (false, 100)] {
+        let Op::DeclareQueue(mut jobs) = declare("jobs", "late", &[]) else { unreachable!() };
+        (jobs.options.auto_delete, jobs.options.expires_ms) = (auto_delete, expires_ms);
+        let mut both = Both::with([target("dead", 9), Op::DeclareQueue(jobs)]);
+        both.publish("abc");
+        both.run(Op::Attach(Attach {
+            queue: "jobs".into(),
+            session: holder(1),
+            credit: 1,
+            ..Attach::default()
+        }));
+        let remove = RemoveQueue { name: "jobs".into(), if_empty: true, ..RemoveQueue::default() };
+        assert!(matches!(both.try_run(Op::RemoveQueue(remove)), Err(Refusal::InUse { .. })));
+        let (&consumer, session) = both.naive.consumers.first_key_value().unwrap();
+        both.run(Op::Detach(Detach { consumer, generation: session.generation, ..Detach::default() }));
+        both.wait();
+        assert_eq!(both.counts(), [2, 0, 0]);
+        both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
+        both.run(bind("late", "dead", "dead"));
+        both.wait();
+        assert_eq!(both.bodies("dead"), "ab");
+        assert!(read::stat(&both.store, "default", "jobs", "").is_err());
+    }
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn acks_are_applied_before_retries_and_releases_in_the_same_request() {
 }
 
 #[test]
-fn retrying_a_range_counts_an_attempt_for_each_message() {
+fn retrying_several_messages_at_once_counts_an_attempt_for_each() {
     let mut world = five();
     let session = world.attach(1, 5);
     let got = world.got();

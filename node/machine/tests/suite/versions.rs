@@ -85,7 +85,7 @@ fn a_version_is_raised_once_and_never_lowered() {
 }
 
 #[test]
-fn replica_stops_at_a_raise_to_an_unsupported_version() {
+fn replica_stops_when_the_cluster_upgrades_to_a_format_it_cannot_read() {
     assert_eq!(unreadable(OLD, &of_version(1, vec![raise(2)])), Unreadable::Raised { to: 2, reads: OLD });
     applied(&mut MemoryStore::new(), OLD, &of_version(1, vec![raise(1)]));
 }
