@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn buggify_hooks_are_seeded_and_can_be_disabled() {
+    fn injected_faults_depend_only_on_the_seed_and_can_be_disabled() {
         let draw = |seed| {
             let points = Points::new(seed, true, None, || 0, |_, _| {});
             let of = |name| (0..200).filter(|_| points.buggify(name)).count();

@@ -37,7 +37,7 @@ fn stale(position: u64) -> v1::SettleRefused {
 use v1::Outcome::{Ack, Retry};
 
 #[test]
-fn acks_with_consecutive_positions_and_tokens_merge() {
+fn acks_of_consecutive_deliveries_are_sent_as_one_range() {
     let (mut settles, _answers) =
         pushed(&[(3, 13, Ack), (1, 11, Ack), (2, 12, Ack), (5, 14, Ack), (6, 20, Ack)]);
     let settle = settles.next().unwrap();

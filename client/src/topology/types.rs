@@ -36,7 +36,7 @@ pub struct QueueOptions {
     pub normal_priority: u8,
 }
 
-/// Makes `max_length` and `max_bytes` count only the messages that wait for a consumer, and only their bodies.
+/// Makes `max_length` and `max_bytes` count only the bodies of messages that wait for a consumer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadyLimit {

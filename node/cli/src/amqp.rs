@@ -23,7 +23,7 @@ Examples:
     quorate amqp import definitions.json
 ")]
 pub(super) enum Cmd {
-    /// Create the vhosts, policies, exchanges, queues and bindings of RabbitMQ's definitions. Can be repeated.
+    /// Create the vhosts, policies, exchanges, queues and bindings of RabbitMQ's definitions. Safe to rerun.
     Import(Import),
     /// List the namespace's policies. `amqp import` adds and replaces them.
     #[command(after_help = "\

@@ -1,5 +1,5 @@
-//! Tests that a node that an operator has drained for maintenance does not remain leader, even when the
-//! leaders that replace it are stopped.
+//! Tests `quorate cluster drain`: a drained node hands over leadership, and hands it over again if it wins a
+//! later election.
 
 use super::harness::{Outcome, Stage, ms};
 

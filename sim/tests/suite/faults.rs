@@ -1,4 +1,5 @@
-//! Directed fault scenarios, each without and with the bug that it is there to catch, and short random plans.
+//! Runs hand-written fault scenarios and short random ones. Each hand-written scenario must pass, and must
+//! fail when a deliberate bug is switched on.
 
 use std::path::Path;
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{admin_token, api_of, user, with_token};
 use crate::harness::curl::{Curl, Reply};
 use crate::harness::{Cluster, s, until};
-use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, User};
+use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, ReadAndWrite, User};
 
 #[derive(Clone, Copy)]
 enum Needs {
@@ -17,6 +17,8 @@ enum Needs {
     Filtered,
     AnyGrant,
     Grant(&'static str),
+    /// `peek` and `publish`.
+    ReadAndWrite,
     Admin,
 }
 
@@ -52,7 +54,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST /v1/transact", r#"{"put":[{"key":"k","value":""}]}"#, Grant("publish")),
     ("PUT /v1/kv/{key}", "x", Grant("publish")),
     ("DELETE /v1/kv/{key}", "", Grant("publish")),
-    ("DELETE /v1/kv", "", Grant("publish")),
+    ("DELETE /v1/kv", "", ReadAndWrite),
     ("PUT /v1/schedules/{schedule}", SCHEDULE, Grant("publish")),
     ("DELETE /v1/schedules/{schedule}", "", Grant("publish")),
     ("POST /v1/queues/{queue}/receive", "", Grant("consume")),
@@ -172,6 +174,7 @@ fn every_route_needs_its_permission() {
             User | Filtered => (&stranger, vec![]),
             AnyGrant => (&with_and_without["redrive"].0, vec![&stranger]),
             Grant(one) => (&with_and_without[one].0, vec![&stranger, &with_and_without[one].1]),
+            ReadAndWrite => (&all, vec![&stranger, &with_and_without["peek"].1]),
             Admin => (&admin, vec![&all]),
         };
         if !matches!(needs, Anyone) {

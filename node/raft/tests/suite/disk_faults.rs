@@ -231,8 +231,18 @@ async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
     assert_eq!(answered, 0, "nobody else has it on disk");
     assert_eq!(refusal(&nodes[lead]), None, "it is not room that is missing");
     followers.iter().for_each(|node| node.disk.hang(false));
-    let lead = leader(&nodes).await;
-    nodes[lead].serves().await; // all goes on by itself
+    until_some_leader_commits(&nodes).await;
+}
+
+/// A leader that lost its quorum falls silent, so the followers may replace it once their disks work.
+async fn until_some_leader_commits(nodes: &[Node]) {
+    for _ in 0..500 {
+        if nodes[leader(nodes).await].commit(100).await.is_ok() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("no leader commits");
 }
 
 /// Heartbeat responses must not wait for a slow disk, or a healthy cluster reports `NO_QUORUM`.
@@ -266,6 +276,5 @@ async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
     }
     assert!(refused, "after {:?}", hung.elapsed());
     followers.iter().for_each(|node| node.disk.hang(false));
-    let lead = leader(&nodes).await;
-    nodes[lead].serves().await;
+    until_some_leader_commits(&nodes).await;
 }

@@ -1,11 +1,10 @@
-//! Checks that client operations are linearizable, by matching each completed one to a committed log entry.
+//! Checks that client operations are linearizable, using the committed Raft log as the order.
 //!
-//! The response must equal that of a reference model of the state machine at that entry, called the
-//! *witness*. An operation that starts after another ends must have a later witness, although a read may
-//! share it.
+//! It replays the log on a reference model and finds, for each completed operation, the earliest entry that
+//! gives the same response: its *witness*. An operation that starts after another ends must have a later
+//! witness, or the same one if it is a read.
 //!
-//! If several entries match, as when two clients create the same queue, the earliest is used to avoid false
-//! alarms. Disconnecting a consumer or changing its prefetch limit cannot be matched; `replay` checks those.
+//! Consumer disconnects and prefetch changes have no witness; `replay` checks those.
 
 mod reads;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Tests that no confirmed message is lost while targets are full, deleted or unbound, the owner of the
-//! topology is deleted, and nodes crash. The check uses only what clients saw, so the reference model cannot excuse a loss.
+//! topology is deleted, and nodes crash. The check uses only what clients saw, so the reference model
+//! cannot excuse a loss.
 //!
 //! Each source queue holds one message, so every publish pushes the one before it out to the targets.
 

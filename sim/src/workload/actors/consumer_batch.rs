@@ -1,8 +1,7 @@
-//! Decides at random what a simulated consumer does with each message of a batch, such as acknowledge or
-//! requeue it.
+//! Simulates a consumer that processes a batch: it acknowledges, requeues or abandons each message at random.
 //!
-//! In a strictly ordered queue, it stops if the outcome for one message is unknown. After requeuing a message
-//! or losing its lease, it still tries to acknowledge later ones, to test that the server rejects that.
+//! On a strictly ordered queue, it stops at the first request whose outcome is unknown. It also sends
+//! acknowledgements that would break the order, which the server must reject.
 
 use std::time::Duration;
 

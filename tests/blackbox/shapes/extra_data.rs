@@ -1,0 +1,70 @@
+//! Adds the data that some JSON keys need in order to appear.
+
+use bytes::Bytes;
+use quorate_client::{Message, REPLY_TO};
+
+use crate::harness::{Cluster, Command, QUORATE, runtime, s};
+
+/// What the scene lacks: priorities, failures, gaps, many parked messages, a consumer that holds one. The
+/// consumer goes when what is returned is dropped.
+const MORE: &str = r#"
+quorate() { "$QUORATE" "$@" >/dev/null; }
+for queue in gap later many others bytes asked copies; do quorate queue create $queue; done
+quorate sub create bytes other
+quorate queue create ranked --priorities
+quorate sub create ranked other
+quorate queue create traced --trace 1MiB
+quorate publish traced one
+quorate queue create held --order key --lease 1h
+quorate queue create failed --order key --backoff 1h..1h
+quorate publish ranked first --priority 9
+quorate receive ranked --count 1 --park
+for queue in many others; do
+    seq 1 3 | quorate publish $queue --file -
+    quorate receive $queue --count 3 --park
+done
+quorate publish later m --id one --delay 1h --ttl 1h
+quorate publish gap first
+quorate publish gap cancelled --delay 1h
+quorate publish gap last
+quorate delayed cancel gap 2
+for body in 1 2; do quorate publish held $body --key k; done
+quorate queue create stuck --order key --max-attempts 1 --on-exhausted park-key
+for body in 1 2; do quorate publish stuck $body --key k; done
+quorate receive stuck --count 1 --park
+"#;
+
+pub(super) fn more(cluster: &Cluster) -> impl Sized {
+    crate::convert::unpack("stopped", cluster.dir());
+    Command::of("sh", &cluster.endpoints(), &["-e", "-c", MORE]).env("QUORATE", QUORATE.as_ref()).run().ok();
+    let (client, runtime) = (cluster.client(s(30)), runtime());
+    let no_text = || Bytes::from_static(&[0xff, 0xfe]);
+    runtime.block_on(async {
+        for queue in ["bytes", "failed"] {
+            let producer = client.raw_queue(queue).producer().open().await.expect("a producer");
+            let message = Message::new(no_text()).key(no_text());
+            producer.send(message).await.expect("room in the window").await.expect("a receipt");
+        }
+        client.transaction().put("bytes", no_text()).commit().await.expect("a key is written");
+    });
+    cluster.quorate(&["receive", "bytes", "--count", "1", "--park"]).ok();
+    cluster.quorate(&["receive", "failed", "--count", "1", "--retry", "--reason", "why"]).ok();
+    let asked = client.clone();
+    let answers = runtime.spawn(async move {
+        let mut consumer = asked.raw_queue("asked").consumer().attach().await.expect("a consumer");
+        while let Some(question) = consumer.next().await {
+            let question = question.expect("a delivery");
+            let (_, key) = question.meta.headers.iter().find(|(name, _)| name == REPLY_TO).expect("a key");
+            let key = std::str::from_utf8(key).expect("a text");
+            let answer = if question.value.is_empty() { Bytes::from("yes") } else { no_text() };
+            asked.transaction().ack(&question).put(key, answer).commit().await.expect("an answer");
+        }
+    });
+    let held = runtime.block_on(async {
+        let consumer = client.raw_queue("held").consumer().name("worker").credit(1);
+        let mut consumer = consumer.attach().await.expect("a consumer");
+        let delivery = consumer.next().await.expect("no end").expect("a delivery");
+        (consumer, delivery)
+    });
+    (runtime, held, answers)
+}
