@@ -35,6 +35,7 @@ fn every_node_exports_the_documented_metrics() {
     cluster.quorate(&["publish", "orders", "d"]).fails(1, &["QUEUE_FULL"]);
     cluster.quorate(&["queue", "purge", "none"]).fails(1, &["UNKNOWN_QUEUE"]);
     cluster.quorate(&["receive", "orders", "--count", "1"]).ok();
+    cluster.quorate(&["kv", "put", "key", "value"]).ok();
     let leader = cluster.leader();
     let (status, page) = cluster.nodes()[leader].get("/metrics");
     assert_eq!(status, 200);
@@ -55,6 +56,7 @@ fn every_node_exports_the_documented_metrics() {
     assert_eq!(figure(&format!("quorate_queue_length_max{of}")), 3.0);
     assert_eq!(figure(&format!("quorate_queue_max_bytes{of}")), 1024.0 * 1024.0);
     assert_eq!(figure("quorate_published_messages_total"), 3.0);
+    assert!(found.iter().any(|(name, used)| name.contains(r#"resource="keys""#) && *used == 1.0), "{page}");
     assert_eq!(figure(r#"quorate_connections{port="http"}"#), 1.0, "this one");
     assert_eq!(figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#), 1.0);
     assert_eq!(figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#), 1.0);

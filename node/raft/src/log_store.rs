@@ -107,7 +107,7 @@ impl RaftLogReader<Types> for LogStore {
                 };
             }
             ready(read.next().map(|entry| {
-                next = entry.log_id.index + 1;
+                next += 1;
                 (Ok(entry), (next, read))
             }))
         })

@@ -166,7 +166,7 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
 fn auto_ack_receive_does_not_ack_until_there_is_memory_for_its_response() {
     let (cluster, api) = single(&[], r#"{"auto_ack":true}"#);
     let receive = || {
-        api.ok(PUBLISH, vec![1; 6_000_000]);
+        api.ok(PUBLISH, vec![1; 6_500_000]);
         open(&cluster.nodes()[0], &head("POST /v1/queues/q/receive", 0))
     };
     let unread = receive();
