@@ -55,10 +55,10 @@ def test_the_best_matching_policy_supplies_missing_arguments(file):
         running(1, "--amqp-policy", file(policies=[short, ordered])) as cluster,
         closing(Client(cluster.nodes[0].port)) as client,
     ):
-        queues = [client.queue("p.short"), client.queue("p.own", max_length=2), client.queue("other")]
+        queues = [client.queue("p.short"), client.queue("p.own", max_length=0), client.queue("other")]
         for queue in [*queues, client.queue("p.ordered")]:
             client.publish(queue, "abc")
-        assert [client.drain(queue) for queue in queues] == ["c", "bc", "abc"]
+        assert [client.drain(queue) for queue in queues] == ["c", "", "abc"]
         inbox = client.wait(client.consume(client.queue("p.ordered")))
         client.channel.basic_reject(inbox[0].tag)
         assert bodies(client.wait(inbox, 2)) == "aa"
