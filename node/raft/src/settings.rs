@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
-use quorate_simpoint::{Bug, planted};
 
 use crate::error::Error;
 use crate::peers::{PEER_MESSAGE_BYTES_MAX, READ_ENTRIES_MAX};
@@ -88,9 +87,8 @@ impl Settings {
             replication_lag_threshold: u64::MAX,
             allow_log_reversion: Some(false),
             max_payload_entries: READ_ENTRIES_MAX,
-            // A restarted leader must not go on in its old term: entries reach followers before the leader's
-            // own sync, so after a crash it could give other entries the same term and index.
-            enable_leader_restore: Some(planted(Bug::LeaderRestore)),
+            // A restarted leader would campaign at once, even if it is drained or its disk is full.
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         Ok(Arc::new(config.validate().map_err(|e| Error::Settings(e.to_string()))?))

@@ -122,8 +122,6 @@ bugs! {
     StaleRead = "stale-read", "P7";
     /// Whoever believes to lead reads without any barrier.
     BarrierSkipped = "barrier-skipped", "P7";
-    /// A restarted leader goes on in its old term, although followers may have entries that it has lost.
-    LeaderRestore = "leader-restore", "P1";
     /// Nobody compares the digests of replicas while they run.
     DigestsNotCompared = "digests-not-compared", "P10";
     /// The active version is raised without a look at what the members read.
