@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 from conformance.harness.common import pick, until
 
-from harness.client import bodies, x
+from harness.client import bodies, unique, x
 
 
 @pytest.fixture
@@ -96,6 +96,19 @@ def test_dead_letters_wait_in_order_for_a_full_queue(client, strategy):
         client.reject(queue)
     assert client.ready(queue) == 0
     assert bodies(client.wait(client.consume(dead, auto_ack=True), 3)) == "abc"
+
+
+def test_an_unroutable_dead_letter_is_reported_and_does_not_delay_others(node, client):
+    exchange, queue = client.exchange("direct"), client.queue()
+    client.channel.queue_bind(queue, exchange, routable := unique())
+    source = client.queue(dead_letter_exchange=exchange, dead_letter_strategy="at-least-once")
+    for key in (stray := unique(), routable):
+        client.channel.queue_bind(source, "amq.direct", key)
+        client.publish(key, "a", "amq.direct")
+        client.reject(source)
+    assert client.next(queue).body == "a"
+    assert f'with the routing key "{stray}": 1' in node.run("stat", source).stderr
+    assert "A purge discards them" in node.run("queue", "purge", source).stderr
 
 
 def test_a_binding_matches_the_death_headers(client):

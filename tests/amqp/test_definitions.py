@@ -7,7 +7,8 @@ import pytest
 from pika.spec import Basic, Channel
 
 from harness.broker import running
-from harness.client import Client, bodies, unique, x
+from harness.client import Client, bodies, refused, unique, x
+from harness.wire import method
 
 
 @pytest.fixture
@@ -121,6 +122,34 @@ def test_a_policy_changes_the_timeout_of_a_running_consumer(node, client, wire, 
     wire.body()
     node.cli("amqp", "import", file(policies=[policy(queue, consumer_timeout=1000)]))
     assert "timed out" in wire.expect(Channel.Close).reply_text
+
+
+@pytest.mark.parametrize(("arguments", "parked"), [({}, 1), ({"x-quorate-on-reject": "discard"}, 0)])
+def test_a_policy_parks_the_next_reject_of_a_running_consumer(node, client, wire, file, arguments, parked):
+    parks = file(policies=[policy(queue := client.queue(), quorate_on_reject="park")])
+    if arguments:
+        node.cli("amqp", "import", parks)
+    client.publish(queue, "a")
+    wire.open().call(Basic.Consume(queue=queue, arguments=arguments))
+    wire.expect(Basic.Deliver)
+    wire.body()
+    node.cli("amqp", "import", parks)
+    wire.send(method(Basic.Reject(delivery_tag=1, requeue=False), 1))
+    wire.call(Channel.Close(200, "", 0, 0))
+    stat = json.loads(node.cli("stat", queue, "-o", "json"))
+    assert (stat["length"], stat["parked"]) == (parked, parked)
+
+
+def test_a_policy_for_exhausted_messages_spares_queues_without_a_delivery_limit(node, client, file):
+    node.cli("amqp", "import", file(policies=[policy(name := unique(), quorate_on_exhausted="park")]))
+    client.publish(queue := client.queue(name), "a")
+    assert client.drain(queue) == "a"
+
+
+def test_a_refused_declaration_names_its_policy(node, client, file):
+    node.cli("amqp", "import", file(policies=[policy(name := unique(), quorate_order="key")]))
+    with refused(406, f"policy '{name}' sets x-quorate-order"):
+        client.queue(name, max_priority=3)
 
 
 def test_an_export_carries_the_topology_to_another_cluster(file, tmp_path):

@@ -162,7 +162,7 @@ impl<T, C> ConsumerBuilder<T, C> {
     }
 
     /// Discards what it parks, unless a forward rule or a dead-letter exchange takes the message. Ignored
-    /// before format version 6.
+    /// before format version 6, and on a queue whose `x-quorate-on-reject` is `park`.
     pub fn discard_parked(mut self) -> Self {
         self.discards = true;
         self

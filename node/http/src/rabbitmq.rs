@@ -170,8 +170,12 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     shown["durable"] = (label(AMQP_DURABLE_LABEL) != Some("false")).into();
     shown["exclusive"] = label(AMQP_EXCLUSIVE_LABEL).is_some().into();
     shown["auto_delete"] = declared.options.auto_delete.into();
-    // Labels are text, but programs expect the numbers that they declared.
-    let typed = |text: &str| text.parse::<i64>().map_or_else(|_| Value::from(text), Value::from);
+    // Labels are text, but programs expect the numbers and booleans that they declared.
+    let typed = |text: &str| match (text.parse::<i64>(), text.parse::<bool>()) {
+        (Ok(number), _) => Value::from(number),
+        (_, Ok(flag)) => flag.into(),
+        _ => text.into(),
+    };
     let arguments = labels.iter().filter(|label| !label.name.starts_with("amqp."));
     shown["arguments"] =
         arguments.map(|it| (it.name.clone(), typed(&it.value))).collect::<Map<_, _>>().into();

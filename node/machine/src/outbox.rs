@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 
-use crate::limits::{OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, PENDING_BYTES_MAX, PENDING_COPIES_MAX};
+use crate::limits::{
+    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
+};
 use crate::reply::Refusal;
 use crate::shared;
 use crate::store::{Read, Store, StoreError};
@@ -30,7 +32,7 @@ pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocke
     let (place, count) = (key::outbox(&of), of.count() as u64);
     let mut outbox = match row::get(&tx.rows, &place)? {
         Some(outbox) => outbox,
-        None => create(tx, &place, of.target(), blocked)?,
+        None => create(tx, &place, &of, blocked)?,
     };
     let inbound = if of.is_inbound() { count } else { 0 };
     if let Some(queue) = tx.find_queue(of.source())? {
@@ -50,15 +52,27 @@ pub(crate) fn push<S: Store>(tx: &mut Tx<'_, S>, mut of: Unsent, blocked: Blocke
 fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
-    to: String,
+    of: &Unsent,
     blocked: Blocked,
 ) -> Result<Outbox, StoreError> {
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_outbox += 1;
     tx.put_message(&key::ids(), &ids)?;
-    let mut outbox = Outbox { id: ids.last_outbox, to, since_ms: tx.now_ms, ..Outbox::default() };
+    if let Some(queue) = tx.find_queue(of.source())? {
+        queue.outboxes += 1;
+    }
+    let mut outbox =
+        Outbox { id: ids.last_outbox, to: of.target(), since_ms: tx.now_ms, ..Outbox::default() };
     schedule(tx, place, &mut outbox, blocked)?;
     Ok(outbox)
+}
+
+/// Deletes an empty outbox.
+pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), StoreError> {
+    if let Some(queue) = tx.find_queue(key::source_of_outbox(place)?)? {
+        queue.outboxes = queue.outboxes.saturating_sub(1);
+    }
+    tx.rows.delete(place)
 }
 
 /// Sets the next attempt. Waiting as long as the outbox has been blocked doubles the interval each time.
@@ -72,6 +86,8 @@ pub(crate) fn schedule<S: Store>(
         Blocked::Unspecified => 0,
         _ => tx.now_ms.saturating_sub(outbox.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX),
     };
+    let outboxes = tx.find_queue(key::source_of_outbox(place)?)?.as_ref().map_or(1, |queue| queue.outboxes);
+    let wait_ms = wait_ms * outboxes.div_ceil(OUTBOXES_AT_FULL_RATE);
     (outbox.blocked, outbox.due_ms) = (blocked.into(), tx.now_ms.saturating_add(wait_ms));
     tx.rows.insert(&key::deadline_outbox(outbox.due_ms, outbox.id, place), Bytes::new())
 }

@@ -237,15 +237,15 @@ fn describe(queue: &str, warning: &Warning) -> String {
             let why = match why {
                 Blocked::NotPermitted => {
                     "the user who set this up was deleted or lacks a permission; restore the grant, or let \
-                     another user declare the queue again, or remove and set the rule"
+                     another user declare the queue or binding again, or remove and set the rule"
                 }
                 Blocked::NoQueue => "it does not exist; create it",
                 Blocked::Full | Blocked::Unspecified => {
                     "it or the namespace is full; consume from it, or raise the limit"
                 }
-                Blocked::Unsuitable => "it retains the latest message per key, and the next copy has no key",
+                Blocked::Unsuitable => "it retains the latest message per key, and they have no key",
                 Blocked::Unroutable => {
-                    "the exchange does not exist, or no working binding or queue matches the next copy"
+                    "the exchange does not exist, or no working binding or queue matches; declare and bind it"
                 }
             };
             format!("{queue} has pending copies for the {to}: {count}. They are retried, but {why}")

@@ -6,20 +6,25 @@ macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal, $promise:literal;)*) => {
         /// A bug that the product must not have and that can be planted in a simulation.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Bug { $($(#[doc = $doc])+ #[doc = concat!("Breaks ", $promise, ".")] $variant,)* }
+        pub enum Bug { $($(#[doc = $doc])+ #[doc = concat!("Breaks ", $promise, ".")] $variant,)*
+            /// Has no effect, and is not among [`Bug::ALL`].
+            #[deprecated = "openraft 0.10.2 restores a leader safely"]
+            LeaderRestore,
+        }
 
+        #[allow(deprecated)]
         impl Bug {
             /// All of them.
             pub const ALL: &[Bug] = &[$(Bug::$variant),*];
 
             /// Its name on the command line.
             pub fn name(self) -> &'static str {
-                match self { $(Bug::$variant => $name),* }
+                match self { $(Bug::$variant => $name,)* Bug::LeaderRestore => "leader-restore" }
             }
 
             /// The promise that it breaks in the first place.
             pub fn promise(self) -> &'static str {
-                match self { $(Bug::$variant => $promise),* }
+                match self { $(Bug::$variant => $promise,)* Bug::LeaderRestore => "P1" }
             }
         }
     };
@@ -74,6 +79,8 @@ bugs! {
     HeirIgnored = "heir-ignored", "P9";
     /// A dead letter or forwarded copy that its target cannot accept now is dropped.
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
+    /// A stopped binding misses the dead letters that another binding takes.
+    StoppedBindingSkipped = "stopped-binding-skipped", "P9";
     /// A follower redirects every client, also one that cannot reach the leader.
     FollowerNeverForwards = "follower-never-forwards", "P8";
     /// An open stream goes on after its user has changed.
@@ -289,8 +296,9 @@ bugs! {
 
 impl Bug {
     /// The bug of that name.
+    #[allow(deprecated)]
     pub fn from_name(name: &str) -> Option<Bug> {
-        Bug::ALL.iter().copied().find(|bug| bug.name() == name)
+        Bug::ALL.iter().copied().chain([Bug::LeaderRestore]).find(|bug| bug.name() == name)
     }
 }
 
@@ -307,5 +315,6 @@ mod tests {
             assert!(promise.is_some_and(|number| (1..=14).contains(&number)), "{bug:?}");
         }
         assert_eq!(Bug::from_name("none"), None);
+        assert_eq!(Bug::from_name("leader-restore").map(Bug::name), Some("leader-restore"));
     }
 }

@@ -69,6 +69,16 @@ pub fn is_at_most_once<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> 
     is_amqp && !keeps
 }
 
+/// The label that says whether a queue parks or discards a rejected message.
+pub const ON_REJECT_LABEL: &str = "x-quorate-on-reject";
+
+/// Whether these labels ask to park rejected messages. A queue's own argument prevails over its policy's.
+pub fn parks_rejects<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
+    let said =
+        labels.filter(|(name, _)| name.strip_prefix(AMQP_POLICY_PREFIX).unwrap_or(name) == ON_REJECT_LABEL);
+    said.max_by_key(|(name, _)| *name == ON_REJECT_LABEL).is_some_and(|(_, value)| value == "park")
+}
+
 /// How often a queue dead-lettered a message for one reason. The other fields describe the first time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death<'a> {

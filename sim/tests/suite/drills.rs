@@ -7,7 +7,7 @@ use crate::child::{sim, sim_ok, slow_test, test};
 pub const DRILLS: [(&str, &[&str]); 18] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
-    ("conservation", &["blocked-copy-dropped", "heir-ignored"]),
+    ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),

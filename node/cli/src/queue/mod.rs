@@ -171,16 +171,25 @@ impl Destroy {
     /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
     async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.client()?;
+        let mut pending = client.queues().check(&self.name).await.unwrap_or_default().warnings;
+        pending.retain(|warning| warning.contains(" has pending copies "));
+        for warning in &pending {
+            let (what, _) = warning.rsplit_once(". They are retried").unwrap_or((warning, ""));
+            crate::output::warn(&format!(
+                "{what}. A {action} discards them unless one more attempt succeeds"
+            ));
+        }
         if self.yes || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(client);
         }
         // If the user may not see the queue, or it is missing, the command itself reports that.
         let subs = client.subscriptions(&self.name).list().await.unwrap_or_default();
         let length = subs.iter().map(|sub| sub.stat.length).max().unwrap_or(0);
-        if length == 0 {
+        if length == 0 && pending.is_empty() {
             return Ok(client);
         }
-        eprint!("{action} {} with {}? [y/N] ", masked(&self.name), many(length, "message"));
+        let more = if pending.is_empty() { "" } else { " and its pending copies" };
+        eprint!("{action} {} with {}{more}? [y/N] ", masked(&self.name), many(length, "message"));
         let mut answer = String::new();
         match std::io::stdin().read_line(&mut answer).map(|_| answer.trim().to_lowercase()).as_deref() {
             Ok("y" | "yes") => Ok(client),

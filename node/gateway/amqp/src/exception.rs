@@ -69,6 +69,10 @@ impl Exception {
         code.with(error.to_string())
     }
 
+    pub(crate) fn noting(self, note: &str) -> Self {
+        Self { text: format!("{}{note}", self.text), ..self }
+    }
+
     pub(crate) fn during(self, method: (u16, u16)) -> Self {
         Self { cause: self.cause.or(Some(method)), ..self }
     }

@@ -79,71 +79,81 @@ impl Naive {
         Ok((copy, visited))
     }
 
-    pub(crate) fn dead_letter(
-        &mut self,
-        one: &Unsent,
-        to: &DeadLetter,
-        owners: &[u64],
-        before: Blocked,
-    ) -> Sent {
+    pub(crate) fn dead_letter(&mut self, one: &Unsent, to: &DeadLetter, owners: &[u64]) -> Sent {
         let (copy, visited) = match self.dead_copy(one, to) {
             Ok(prepared) => prepared,
             Err(why) => return Sent::Dropped(why),
         };
         let namespace = parts(&one.to).0;
         let is_here = self.space(namespace).is_ok_and(|space| space.id == one.namespace);
+        let exists = to.exchange.is_empty()
+            || self.topology(namespace).is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
         let reached = self.reached(namespace, &copy, true);
-        if reached.is_empty() || !is_here {
-            let is_bound = self
-                .topology(namespace)
-                .is_ok_and(|all| all.bindings.iter().any(|(one, _)| one.source == to.exchange));
-            let drops = self.has_outboxes
-                && (is_bound || before != Blocked::Unroutable)
-                && self.drops_unroutable(one, to, &copy);
-            return if drops {
-                Sent::Dropped("it cannot be routed")
-            } else {
-                Sent::Blocked(Blocked::Unroutable)
-            };
+        if !is_here || !exists || reached.is_empty() && !self.has_outboxes {
+            return Sent::Blocked(Blocked::Unroutable);
+        }
+        let mut stopped = self.reached(namespace, &copy, false);
+        stopped.retain(|queue| self.has_outboxes && !reached.contains(queue));
+        let source = self.queues.values().find(|queue| queue.id == one.from.0);
+        let is_lossy = source.is_some_and(|queue| queue.declared.is_at_most_once()) && !one.has_waited;
+        if reached.is_empty() && stopped.is_empty() && is_lossy {
+            return Sent::Dropped("it cannot be routed");
         }
         let is_permitted = |model: &Self, queue: &String| {
             let entry = if to.exchange.is_empty() { queue } else { &to.exchange };
             owners.iter().any(|owner| model.topology_may_pass(*owner, namespace, &one.source, entry))
         };
-        if self.has_outboxes && !reached.iter().all(|queue| is_permitted(self, queue)) {
-            return Sent::Blocked(Blocked::NotPermitted);
+        let why = match reached.iter().all(|queue| is_permitted(self, queue)) {
+            _ if reached.is_empty() => Blocked::Unroutable,
+            true => Blocked::Unspecified,
+            false => Blocked::NotPermitted,
+        };
+        if let Some(sent) = self.has_outboxes.then(|| self.must_wait(one, &copy, why)).flatten() {
+            return sent;
         }
-        let copy = [self.delayed(namespace, copy)];
-        let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
-        let (mut result, mut room) = (Sent::HandedOn, if is_behind { 0 } else { self.copies_at_once() });
-        for queue in reached {
-            let sent = if !is_permitted(self, &queue) {
-                Sent::Blocked(Blocked::NotPermitted)
-            } else if visited.contains(&queue) {
-                Sent::Dropped("it came from there")
-            } else if !self.has_outboxes {
-                self.store_or_drop(one, &queue, &copy[0])
-            } else if room == 0 {
-                self.postpone(one.routed_to(&queue, &copy), Blocked::Unspecified);
-                Sent::HandedOn
-            } else {
-                room -= 1;
-                self.resume(&one.routed_to(&queue, &copy))
-            };
-            if sent != Sent::HandedOn {
-                result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped);
+        let (copy, mut result) = ([self.delayed(namespace, copy)], Sent::HandedOn);
+        for (is_stopped, queues) in [(false, reached), (true, stopped)] {
+            let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
+            let mut room = if is_behind { 0 } else { self.copies_at_once() };
+            for queue in queues {
+                let routed = Unsent { is_stopped, ..one.routed_to(&queue, &copy) };
+                let sent = if !is_stopped && !is_permitted(self, &queue) {
+                    Sent::Blocked(Blocked::NotPermitted)
+                } else if visited.contains(&queue) {
+                    Sent::Dropped("it came from there")
+                } else if !self.has_outboxes {
+                    self.store_or_drop(one, &queue, &copy[0])
+                } else if room == 0 {
+                    self.postpone(routed, Blocked::Unspecified);
+                    Sent::HandedOn
+                } else {
+                    room -= 1;
+                    self.resume(&routed)
+                };
+                if sent != Sent::HandedOn {
+                    result = sent.problem().or_else(|| result.problem()).map_or(Sent::Stored, Sent::Dropped);
+                }
             }
         }
         result
     }
 
-    /// Only an AMQP queue without `at-least-once` does, and only if the exchange exists and has no binding.
-    fn drops_unroutable(&mut self, one: &Unsent, to: &DeadLetter, copy: &Message) -> bool {
-        let Some(source) = self.queues.values().find(|queue| queue.id == one.from.0) else { return false };
-        let is_lossy = source.declared.is_at_most_once();
-        let namespace = parts(&one.to).0;
-        let exists = to.exchange.is_empty()
-            || self.topology(namespace).is_ok_and(|all| all.exchanges.contains_key(&to.exchange));
-        is_lossy && exists && self.reached(namespace, copy, false).is_empty()
+    /// A dead letter waits with its class, unless the cause blocks every class.
+    fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<Sent> {
+        let (namespace, name) = (parts(&one.to).0, copy.exchange().to_string());
+        let class = self.class_of(namespace, copy);
+        let leads_on = self.topology(namespace).is_ok_and(|all| {
+            all.bindings.iter().any(|(binding, _)| binding.source == name)
+                || all.exchanges.get(&name).is_some_and(|(exchange, _)| !exchange.alternate.is_empty())
+        });
+        let is_own = match why {
+            Blocked::Unspecified => false,
+            _ => name.is_empty() || why == Blocked::Unroutable && leads_on,
+        };
+        let aside = Unsent { class: Some(class.clone()), ..one.clone() };
+        if one.class != aside.class && (is_own || self.outbox_of(&aside).is_some()) {
+            return Some(Sent::Aside(why, class));
+        }
+        (why != Blocked::Unspecified).then_some(Sent::Blocked(why))
     }
 }

@@ -197,6 +197,18 @@ impl Naive {
         }
     }
 
+    /// What decides where a message goes: its keys, and the headers that bindings on its way look at.
+    pub(crate) fn class_of(&self, namespace: &str, message: &Message) -> String {
+        let (named, mut headers) =
+            (self.walk(namespace, message, false).1, BTreeMap::<_, BTreeSet<_>>::new());
+        for (name, value) in headers_of(message, true) {
+            if named.iter().any(|one| one.as_bytes() == name) {
+                headers.entry(name).or_default().extend(value);
+            }
+        }
+        format!("{:?} {headers:?}", message.routing_keys())
+    }
+
     /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.
     pub(crate) fn reached(
         &self,
@@ -204,6 +216,17 @@ impl Naive {
         message: &Message,
         checks_owners: bool,
     ) -> BTreeSet<String> {
+        self.walk(namespace, message, checks_owners).0
+    }
+
+    /// The same, and the headers that the bindings of the exchanges on the way look at.
+    fn walk(
+        &self,
+        namespace: &str,
+        message: &Message,
+        checks_owners: bool,
+    ) -> (BTreeSet<String>, BTreeSet<String>) {
+        let mut named = BTreeSet::new();
         let topology = self
             .space(namespace)
             .ok()
@@ -236,6 +259,9 @@ impl Naive {
                 .bindings
                 .iter()
                 .filter(|(one, owners)| one.source == *name && owners.iter().any(|owner| works(one, *owner)));
+            let rules =
+                own.clone().filter(|_| exchange.kind() == Kind::Headers).flat_map(|(one, _)| &one.headers);
+            named.extend(rules.map(|rule| rule.name.clone()));
             let matched: Vec<_> =
                 own.filter(|(one, _)| is_match(exchange.kind(), one, message, self.has_outboxes)).collect();
             let may_pass = |owner: &u64| self.topology_may_pass(*owner, namespace, name, &exchange.alternate);
@@ -247,7 +273,7 @@ impl Naive {
             }
         }
         queues.retain(|name| self.queues.contains_key(&path(namespace, name)));
-        queues
+        (queues, named)
     }
 
     /// Fits messages to a queue, and publishes them.

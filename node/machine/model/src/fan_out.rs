@@ -20,7 +20,13 @@ impl Unsent {
 
     /// The same source, with routed messages for a queue.
     pub(crate) fn routed_to(&self, queue: &str, messages: &[Message]) -> Self {
-        Self { routed: Some((messages.to_vec(), queue.into())), bytes: 0, copy: None, ..self.clone() }
+        Self {
+            routed: Some((messages.to_vec(), queue.into())),
+            bytes: 0,
+            copy: None,
+            class: None,
+            ..self.clone()
+        }
     }
 }
 
@@ -62,6 +68,9 @@ impl Naive {
             routed: None,
             only: None,
             singly,
+            class: None,
+            has_waited: false,
+            is_stopped: false,
             is_purged: false,
             copy: None,
             dead_letter: None,
@@ -85,6 +94,16 @@ impl Naive {
         let found = self.queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
         let id = found.map(|queue| queue.id);
         if one.only.is_some() {
+            let is_here = self.space(parts(&one.to).0).is_ok_and(|space| space.id == one.namespace);
+            let leads =
+                |checks| is_here && self.reached(parts(&one.to).0, &messages[0], checks).contains(&name);
+            if one.is_stopped && !leads(true) {
+                return if leads(false) {
+                    Sent::Blocked(Blocked::NotPermitted)
+                } else {
+                    Sent::Dropped("its binding was removed")
+                };
+            }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
             return id.map_or(Sent::Blocked(Blocked::NoQueue), |id| self.store(one, (id, &name), &messages));
         }
@@ -97,6 +116,8 @@ impl Naive {
         let (mut rest, mut why) = (&messages[..], Blocked::NoQueue);
         if self.outbox_of(&own).is_some() {
             why = Blocked::Unspecified;
+        } else if one.is_stopped {
+            why = Blocked::NotPermitted;
         } else if let Some(id) = id {
             if rest.len() > 1 && !one.singly && self.store(one, (id, &name), rest) == Sent::Stored {
                 return Sent::Stored;

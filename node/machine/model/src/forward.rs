@@ -18,20 +18,23 @@ use crate::namespaces::{parts, path};
 const THROUGH_MAX: usize = 8;
 
 /// The result of one attempt to copy a message.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) enum Sent {
     Stored,
     /// Each of its queues gets it from an outbox.
     HandedOn,
     Blocked(Blocked),
+    /// It has to wait with the other copies of this class.
+    Aside(Blocked, String),
     Dropped(&'static str),
 }
 
 impl Sent {
-    pub(crate) fn problem(self) -> Option<&'static str> {
+    pub(crate) fn problem(&self) -> Option<&'static str> {
         match self {
             Self::Stored | Self::HandedOn => None,
             Self::Blocked(why) => Some(why.as_reason()),
+            Self::Aside(..) => Some(Blocked::Unroutable.as_reason()),
             Self::Dropped(why) => Some(why),
         }
     }
@@ -141,6 +144,9 @@ impl Naive {
                         routed: None,
                         only: None,
                         singly: false,
+                        class: None,
+                        has_waited: false,
+                        is_stopped: false,
                         is_purged: false,
                         copy,
                         dead_letter,
@@ -170,13 +176,11 @@ impl Naive {
                 break;
             };
             let is_behind = self.has_outboxes && self.outbox_of(&next).is_some();
-            match if is_behind {
-                Sent::Blocked(Blocked::Unspecified)
-            } else {
-                self.send(&next, &next.owners, Blocked::Unspecified)
-            } {
+            match if is_behind { Sent::Blocked(Blocked::Unspecified) } else { self.send(&next, &next.owners) }
+            {
                 Sent::Blocked(why) if self.has_outboxes => self.postpone(next, why),
-                sent => self.account(&next, sent),
+                Sent::Aside(..) => self.postpone(next, Blocked::Unspecified),
+                sent => self.account(&next, &sent),
             }
         }
         for _ in 0..step.map_or(0, |step| step.first) {
@@ -195,11 +199,10 @@ impl Naive {
         self.unsent.extend(given_up);
     }
 
-    /// `before`: why the last attempt of its outbox failed.
-    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64], before: Blocked) -> Sent {
+    pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> Sent {
         let sent = match &one.dead_letter {
             _ if one.routed.is_some() => self.resume(one),
-            Some(to) => self.dead_letter(one, to, owners, before),
+            Some(to) => self.dead_letter(one, to, owners),
             None => self.send_by_rule(one, owners),
         };
         if sent != Sent::HandedOn && !one.is_published() {
@@ -237,8 +240,8 @@ impl Naive {
     }
 
     /// Records a final result.
-    pub(crate) fn account(&mut self, one: &Unsent, sent: Sent) {
-        if sent == Sent::HandedOn {
+    pub(crate) fn account(&mut self, one: &Unsent, sent: &Sent) {
+        if *sent == Sent::HandedOn {
             return;
         }
         let ((queue, sub, _), problem) = (one.from, sent.problem());

@@ -36,6 +36,12 @@ pub struct Unsent {
     pub(crate) only: Option<String>,
     /// Some of the routed messages have a shared body.
     pub(crate) singly: bool,
+    /// It was set aside with the copies that route alike, or with those that a queue finds unsuitable.
+    pub(crate) class: Option<String>,
+    /// It has been pending for lack of a route.
+    pub(crate) has_waited: bool,
+    /// Only stopped bindings led to its queue.
+    pub(crate) is_stopped: bool,
     /// Its source was purged while it was pending.
     pub(crate) is_purged: bool,
     /// What it gets, unless the message came from there.

@@ -26,6 +26,13 @@ impl Declared {
         labels.iter().any(|label| label.name == "amqp.durable")
             && strategies.all(|label| label.value == "at-most-once")
     }
+
+    /// Whether its argument, or else its policy, says to park rejected messages.
+    pub(crate) fn parks_rejects(&self) -> bool {
+        let find = |name| self.options.labels.iter().find(|label| label.name == name);
+        let said = find("x-quorate-on-reject").or_else(|| find("amqp.policy.x-quorate-on-reject"));
+        said.is_some_and(|label| label.value == "park")
+    }
 }
 
 impl Naive {

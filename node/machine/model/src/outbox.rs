@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use quorate_machine::limits::{
-    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
+    OUTBOX_RETRY_MS_MAX, OUTBOX_RETRY_MS_MIN, OUTBOXES_AT_FULL_RATE, PENDING_BYTES_MAX, PENDING_COPIES_MAX,
 };
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
@@ -25,9 +25,15 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    fn schedule(&mut self, now_ms: u64, blocked: Blocked) {
+    /// `others`: how many other outboxes its queue has.
+    fn schedule(&mut self, now_ms: u64, blocked: Blocked, others: u64) {
         let wait_ms = (now_ms - self.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX);
-        self.due_ms = now_ms + if blocked == Blocked::Unspecified { 0 } else { wait_ms };
+        self.due_ms = now_ms
+            + if blocked == Blocked::Unspecified {
+                0
+            } else {
+                wait_ms * (1 + others / OUTBOXES_AT_FULL_RATE)
+            };
         self.blocked = blocked;
     }
 }
@@ -42,7 +48,7 @@ impl Naive {
     /// How many copies of publishes wait for space in a queue.
     pub(crate) fn inbound(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
-        all.filter(|one| one.from.0 == queue && one.is_published()).count() as u64
+        all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none()).count() as u64
     }
 
     pub(crate) fn has_too_many_pending(&self, queue: u64) -> bool {
@@ -59,6 +65,7 @@ impl Naive {
                 &one.subscription,
                 &one.to,
                 &one.only,
+                &one.class,
                 one.routed.is_some(),
                 exchange(one),
             ) == (
@@ -67,6 +74,7 @@ impl Naive {
                 &new.subscription,
                 &new.to,
                 &new.only,
+                &new.class,
                 new.routed.is_some(),
                 exchange(new),
             )
@@ -74,12 +82,17 @@ impl Naive {
         self.outboxes.iter().find(|(_, outbox)| outbox.copies.front().is_some_and(is_same)).map(|(id, _)| *id)
     }
 
+    fn outboxes_of(&self, queue: u64) -> u64 {
+        let all = self.outboxes.values().filter(|outbox| outbox.copies[0].from.0 == queue);
+        if self.queues.values().any(|one| one.id == queue) { all.count() as u64 } else { 0 }
+    }
+
     pub(crate) fn postpone(&mut self, one: Unsent, why: Blocked) {
-        let (now_ms, known) = (self.now_ms, self.outbox_of(&one));
+        let (now_ms, known, others) = (self.now_ms, self.outbox_of(&one), self.outboxes_of(one.from.0));
         self.last_outbox += u64::from(known.is_none());
         let outbox = self.outboxes.entry(known.unwrap_or(self.last_outbox)).or_insert_with(|| {
             let mut new = Outbox { copies: VecDeque::new(), since_ms: now_ms, due_ms: 0, blocked: why };
-            new.schedule(now_ms, why);
+            new.schedule(now_ms, why, others);
             new
         });
         outbox.copies.push_back(Unsent { is_purged: false, ..one });
@@ -108,6 +121,7 @@ impl Naive {
     fn drain(&mut self, id: u64, most: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else { return };
         let mut blocked = Blocked::Unspecified;
+        outbox.copies.iter_mut().for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
         for _ in 0..most {
             let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };
             let source = self.queues.values().find(|queue| queue.id == one.from.0);
@@ -124,17 +138,22 @@ impl Naive {
             let keeps = successors.is_some() && !one.is_purged;
             let mut owners = one.owners.clone();
             owners.extend(successors.into_iter().flatten().filter(|user| *user != 0));
-            match self.send(one, &owners, outbox.blocked) {
-                Sent::Blocked(why) if keeps => blocked = why,
-                sent => {
-                    self.account(one, sent);
-                    outbox.copies.pop_front();
-                    outbox.since_ms = self.now_ms;
+            let aside = |class| Unsent { class: Some(class), has_waited: true, ..one.clone() };
+            match self.send(one, &owners) {
+                Sent::Aside(why, class) if keeps => self.postpone(aside(class), why),
+                Sent::Blocked(why @ Blocked::Unsuitable) if keeps && one.class.is_none() => {
+                    self.postpone(aside(String::new()), why)
                 }
+                Sent::Blocked(why) if keeps => blocked = why,
+                sent => self.account(one, &sent),
+            }
+            if blocked == Blocked::Unspecified {
+                outbox.copies.pop_front();
+                outbox.since_ms = self.now_ms;
             }
         }
-        if !outbox.copies.is_empty() {
-            outbox.schedule(self.now_ms, blocked);
+        if let Some(one) = outbox.copies.front() {
+            outbox.schedule(self.now_ms, blocked, self.outboxes_of(one.from.0));
             self.outboxes.insert(id, outbox);
         }
     }

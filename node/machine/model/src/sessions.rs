@@ -97,7 +97,12 @@ impl Naive {
 
     /// The consumers that discard what they park.
     pub(crate) fn discarding(&self) -> Vec<u64> {
-        self.consumers.iter().filter(|(_, row)| row.discards).map(|(id, _)| *id).collect()
+        let parks = |id| self.queues.values().any(|queue| queue.id == id && queue.declared.parks_rejects());
+        self.consumers
+            .iter()
+            .filter(|(_, row)| row.discards && !parks(row.queue))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     fn holder(&mut self, consumer: u64, generation: u64) -> Result<&mut Consumer, Refusal> {

@@ -14,9 +14,11 @@ use crate::tables::{Key, QueueId, Table, key};
 pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     let mut pending: BTreeMap<QueueId, (u64, u64, u64)> = BTreeMap::new();
     let mut pins: BTreeMap<(QueueId, u64), u64> = BTreeMap::new();
+    let mut outboxes: BTreeMap<QueueId, u64> = BTreeMap::new();
     for (place, value) in scan(store, &key::all(Table::Outbox))? {
         let (outbox, mut messages): (Outbox, _) = (row::decode(&place, value).map_err(failed)?, 0);
         let place = Key::read(&place).map_err(failed)?;
+        *outboxes.entry(key::source_of_outbox(&place).map_err(failed)?).or_default() += 1;
         view.expected.insert(key::deadline_outbox(outbox.due_ms, outbox.id, &place).to_vec());
         for (key, value) in scan(store, &key::all_pending(outbox.id))? {
             let of: Unsent = row::decode(&key, value).map_err(failed)?;
@@ -44,6 +46,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         ensure((queue.pending, queue.pending_bytes, queue.inbound) == counted, || {
             format!("{id:?} miscounts its pending copies, which are {counted:?}")
         })?;
+        let counted = outboxes.get(id).copied().unwrap_or(0);
+        ensure(queue.outboxes == counted, || format!("{id:?} miscounts its {counted} outboxes"))?;
     }
     for (key, value) in scan(store, &key::all(Table::Namespace))? {
         let (row, id): (Namespace, _) =

@@ -67,8 +67,12 @@ impl<'m> Headers<'m> {
         self.0.len()
     }
 
+    pub(super) fn values(&self, name: &str) -> Option<&BTreeSet<&'m [u8]>> {
+        self.0.get(name.as_bytes())
+    }
+
     pub(super) fn value(&self, name: &str) -> Option<&'m [u8]> {
-        self.0.get(name.as_bytes())?.first().copied()
+        self.values(name)?.first().copied()
     }
 }
 

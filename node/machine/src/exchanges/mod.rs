@@ -1,6 +1,7 @@
 //! Exchanges and their bindings: how they are stored, matched, followed and removed.
 
 pub(crate) mod counts;
+pub(crate) mod dead_routes;
 pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod remove;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_terms::routing::DELAY_HEADER;
+use twox_hash::XxHash3_64;
 
 use super::matching::{self, Headers};
 use super::{limit_in, rows_under};
@@ -20,7 +21,7 @@ use crate::names::Name;
 use crate::owner::Owners;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
-use crate::tables::row::{self, OwnedBinding};
+use crate::tables::row::{self, Class, OwnedBinding};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -34,6 +35,10 @@ pub(crate) struct Walk<'m> {
     begun: u64,
     owners: Owners,
     ignores_owners: bool,
+    has_met_stopped: bool,
+    is_dead_letter: bool,
+    /// For a dead letter: the headers that the bindings on its way look at.
+    headers: BTreeSet<String>,
     bindings: BTreeMap<Vec<u8>, Vec<OwnedBinding>>,
     /// Results that did not depend on headers, by exchange and routing keys.
     known: BTreeMap<(Cow<'m, str>, Vec<Cow<'m, str>>), Targets>,
@@ -48,23 +53,52 @@ impl<'m> Walk<'m> {
             begun: tx.rows.touched(),
             owners: Owners::of_topology(tx.version),
             ignores_owners: false,
+            has_met_stopped: false,
+            is_dead_letter: false,
+            headers: BTreeSet::new(),
             bindings: BTreeMap::new(),
             known: BTreeMap::new(),
             delaying: BTreeSet::new(),
         }
     }
 
+    /// Permits an internal exchange, and more queues, because outboxes spread the work.
+    pub(super) fn of_dead_letter<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
+        Self { is_dead_letter: true, ..Self::new(tx, namespace) }
+    }
+
     /// Also follows bindings that are stopped because their owners lack permission.
-    pub(crate) fn ignoring_owners(self) -> Self {
+    pub(super) fn ignoring_owners(self) -> Self {
         Self { ignores_owners: true, ..self }
     }
 
-    /// `is_dead_letter` permits an internal exchange, and more queues, because outboxes spread the work.
+    pub(super) fn has_met_stopped(&self) -> bool {
+        self.has_met_stopped
+    }
+
+    /// What decides where a dead letter goes, once its [targets](Self::targets) are known.
+    pub(super) fn class(&self, message: &Message) -> Class {
+        let (keys, mut bytes) = (message.routing_keys(), Vec::new());
+        let mut add = |tag: u8, part: &[u8]| {
+            bytes.push(tag);
+            bytes.extend((part.len() as u32).to_be_bytes());
+            bytes.extend(part);
+        };
+        keys.iter().for_each(|key| add(0, key.as_bytes()));
+        if !self.headers.is_empty() {
+            let headers = Headers::of(message, true);
+            for (name, values) in self.headers.iter().filter_map(|name| Some((name, headers.values(name)?))) {
+                add(1, name.as_bytes());
+                values.iter().for_each(|value| add(2, value));
+            }
+        }
+        Class { hash: XxHash3_64::oneshot(&bytes), routing_key: Some(keys[0].to_string()) }
+    }
+
     pub(crate) fn targets<S: Store>(
         &mut self,
         tx: &Tx<'_, S>,
         message: &'m Message,
-        is_dead_letter: bool,
     ) -> Result<Targets, Stop> {
         let address = (message.exchange(), message.routing_keys());
         if let Some(known) = self.known.get(&address) {
@@ -79,7 +113,7 @@ impl<'m> Walk<'m> {
             (keys.iter().map(Cow::to_string).collect(), false)
         } else {
             let first = super::get(&tx.rows, self.namespace, exchange)?.exchange;
-            if first.internal && !is_dead_letter {
+            if first.internal && !self.is_dead_letter {
                 let problem = format!("cannot publish to internal exchange {exchange:?}").into();
                 return Err(Refusal::Invalid { field: "exchange", problem }.into());
             }
@@ -87,7 +121,7 @@ impl<'m> Walk<'m> {
             self.follow(tx, exchange, keys, message)?
         };
         let limit = if tx.version >= OUTBOXES { FAN_OUT_MAX } else { TRANSACTION_REACH_MAX };
-        if names.len() as u64 > limit && !(is_dead_letter && tx.version >= OUTBOXES) {
+        if names.len() as u64 > limit && !(self.is_dead_letter && tx.version >= OUTBOXES) {
             return Err(Refusal::LimitReached { what: "queues for one message", limit }.into());
         }
         let (namespace, mut targets) = (self.namespace, Vec::new());
@@ -152,13 +186,19 @@ impl<'m> Walk<'m> {
                     }
                 }
             }
+            if kind == ExchangeKind::Headers && self.is_dead_letter {
+                let rules = self.under(tx, &name, "")?.iter().flat_map(|row| &row.binding.headers);
+                let names: BTreeSet<String> = rules.map(|rule| rule.name.clone()).collect();
+                self.headers.extend(names);
+            }
             let alternate = row.exchange.alternate;
             let owner = row.owner.as_ref().filter(|_| !self.ignores_owners);
-            if !is_routed
-                && !alternate.is_empty()
-                && self.owners.may_forward(&tx.rows, owner, (&name, &alternate))?
-            {
-                next.insert(alternate);
+            if is_routed || alternate.is_empty() {
+                continue;
+            }
+            match self.owners.may_forward(&tx.rows, owner, (&name, &alternate))? {
+                true => drop(next.insert(alternate)),
+                false => self.has_met_stopped = true,
             }
         }
         Ok((queues, by_headers))
@@ -179,10 +219,12 @@ impl<'m> Walk<'m> {
         let mut found = Vec::new();
         for (key, value) in rows_under(&tx.rows, &prefix, limit_in(tx.version, FAN_OUT_MAX))? {
             let row: OwnedBinding = row::decode(&key, value)?;
-            if row.binding.source == source
-                && (self.ignores_owners || self.owners.may_bind(&tx.rows, &row)?)
-            {
-                found.push(row);
+            if row.binding.source != source {
+                continue;
+            }
+            match self.ignores_owners || self.owners.may_bind(&tx.rows, &row)? {
+                true => found.push(row),
+                false => self.has_met_stopped = true,
             }
         }
         Ok(vacant.insert(found))

@@ -1,6 +1,7 @@
 //! Publishes a message that a queue gave up on to the queue's dead-letter exchange.
 
 use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
 use quorate_terms::routing::{DEATH_HEADER, Death, EXCHANGE_HEADER, ROUTING_KEY_HEADER, is_at_most_once};
 
 use super::copies::Copies;
@@ -9,7 +10,7 @@ use super::forward::Sent;
 use crate::command::{DeadLetter, ForwardOn};
 use crate::error::Stop;
 use crate::exchanges::options::{self, Adapter};
-use crate::exchanges::walk::Walk;
+use crate::exchanges::{self, dead_routes::DeadRoutes};
 use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
 use crate::message::{Header, Message};
 use crate::outbox;
@@ -21,14 +22,14 @@ use crate::versions::OUTBOXES;
 
 const CYCLE: Sent = Sent::Dropped("it came from there");
 
-/// `permits` says whether the owners may publish to a queue or exchange. `was_unroutable`: the last attempt
-/// could not route it.
+/// `permits` says whether the owners may publish to a queue or exchange. `has_waited`: it has been pending
+/// for lack of a route.
 pub(super) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     (of, number): (&Unsent, usize),
     to: &DeadLetter,
     message: &Message,
-    was_unroutable: bool,
+    has_waited: bool,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
 ) -> Result<Sent, StoreError> {
     let (mut copy, visited) = match prepare(tx, of, to, message) {
@@ -36,34 +37,64 @@ pub(super) fn publish<S: Store>(
         Err(why) => return Ok(Sent::Dropped(why)),
     };
     let (keeps, until) = (tx.version >= OUTBOXES, tx.rows.touched() + COMMAND_ROWS_MAX);
-    let mut walk = Walk::new(tx, of.namespace);
-    let targets = match walk.targets(tx, &copy, true) {
-        Ok(targets) if !targets.is_empty() => targets,
-        Ok(_) if keeps && drops_unroutable(tx, of, &copy, was_unroutable)? => {
-            return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
-        }
+    let DeadRoutes { working, stopped, class, delay_ms } = match DeadRoutes::of(tx, of.namespace, &copy) {
+        Ok(routes) if keeps || !routes.working.is_empty() => routes,
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
         Err(Stop::Store(error)) => return Err(error),
     };
-    copy.delay_ms = walk.delay_ms(&copy).unwrap_or(0);
+    copy.delay_ms = delay_ms;
     let mut permits =
         |tx: &Tx<'_, S>, queue: &str| permits(tx, if to.exchange.is_empty() { queue } else { &to.exchange });
     if !keeps {
-        let copies = Copies::of_dead_letter(tx, of.namespace, copy, targets.len())?;
-        return store_or_drop(tx, &copies, (&targets, &visited), until, permits);
+        let copies = Copies::of_dead_letter(tx, of.namespace, copy, working.len())?;
+        return store_or_drop(tx, &copies, (&working, &visited), until, permits);
     }
-    for (queue, _) in targets.iter().take(if to.exchange.is_empty() { usize::MAX } else { 1 }) {
-        if !permits(tx, queue)? {
-            return Ok(Sent::Blocked(Blocked::NotPermitted));
-        }
+    if working.is_empty() && stopped.is_empty() && !has_waited && drops_unroutable(tx, of)? {
+        return Ok(Sent::Dropped(Blocked::Unroutable.as_reason()));
     }
-    let fresh = targets.iter().filter(|(queue, _)| !visited.contains(queue));
-    let fresh: Vec<Target> =
-        fresh.map(|(queue, _)| Target { queue: queue.clone(), numbers: vec![0] }).collect();
-    let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh.len())?;
-    let sent = spread(tx, &mut copies, &fan_out::like(of, number), &fresh, until)?;
+    let mut why = if working.is_empty() { Blocked::Unroutable } else { Blocked::Unspecified };
+    for (queue, _) in working.iter().take(if to.exchange.is_empty() { usize::MAX } else { 1 }) {
+        why = if permits(tx, queue)? { why } else { Blocked::NotPermitted };
+    }
+    if of.class.as_ref() != Some(&class)
+        && (others_may_pass(tx, of, to, why)?
+            || tx.rows.get(&key::outbox_of_class(of, Some(&class)))?.is_some())
+    {
+        return Ok(Sent::Aside(why, class));
+    }
+    if why != Blocked::Unspecified {
+        return Ok(Sent::Blocked(why));
+    }
+    let count = working.len() + stopped.len();
+    let [working, stopped] = [working.iter().map(|(queue, _)| queue.clone()).collect(), stopped].map(|all| {
+        let fresh = all.into_iter().filter(|queue| !visited.contains(queue));
+        fresh.map(|queue| Target { queue, numbers: vec![0] }).collect::<Vec<_>>()
+    });
+    let (fresh, like) = (working.len() + stopped.len(), fan_out::like(of, number));
+    let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
+    let sent = spread(tx, &mut copies, &like, &working, until)?;
+    if !stopped.is_empty() && !planted(Bug::StoppedBindingSkipped) {
+        spread(tx, &mut copies, &Unsent { stopped: true, ..like }, &stopped, until)?;
+    }
     copies.release(tx)?;
-    Ok(if fresh.len() < targets.len() { CYCLE } else { sent })
+    Ok(if fresh < count { CYCLE } else { sent })
+}
+
+/// Whether the cause may spare the dead letters of other classes. An exchange that leads nowhere blocks them
+/// all, so they stay in one outbox and keep their order.
+fn others_may_pass<S: Store>(
+    tx: &Tx<'_, S>,
+    of: &Unsent,
+    DeadLetter { exchange, .. }: &DeadLetter,
+    why: Blocked,
+) -> Result<bool, StoreError> {
+    if exchange.is_empty() || why != Blocked::Unroutable {
+        return Ok(exchange.is_empty() && why != Blocked::Unspecified);
+    }
+    let (bindings, row) =
+        (key::bindings_from(of.namespace, exchange), exchanges::find(&tx.rows, of.namespace, exchange)?);
+    Ok(row.is_some_and(|row| !row.exchange.alternate.is_empty())
+        || tx.rows.first(&bindings, &bindings.end())?.is_some())
 }
 
 /// Gives the first queues their copies, and leaves the rest to later entries.
@@ -116,29 +147,13 @@ fn store_or_drop<S: Store>(
     Ok(result)
 }
 
-/// Whether the queue follows RabbitMQ in dropping a dead letter that matches no binding. A binding that is
-/// only stopped still counts.
-fn drops_unroutable<S: Store>(
-    tx: &mut Tx<'_, S>,
-    of: &Unsent,
-    copy: &Message,
-    was_unroutable: bool,
-) -> Result<bool, StoreError> {
-    // What waited for the exchange must survive the moment between its creation and its first binding.
-    let bindings = key::bindings_from(of.namespace, &copy.exchange());
-    let awaits_binding = was_unroutable && tx.rows.first(&bindings, &bindings.end())?.is_none();
-    if awaits_binding || tx.find_queue(of.source())?.is_none() {
+/// Whether the queue follows RabbitMQ in dropping a dead letter that matches no binding.
+fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, StoreError> {
+    if tx.find_queue(of.source())?.is_none() {
         return Ok(false);
     }
     let labels = options::of(tx, of.source())?.unwrap_or_default().options.labels;
-    if !is_at_most_once(labels.iter().map(|label| (&*label.name, &*label.value))) {
-        return Ok(false);
-    }
-    match Walk::new(tx, of.namespace).ignoring_owners().targets(tx, copy, true) {
-        Ok(targets) => Ok(targets.is_empty()),
-        Err(Stop::Refused(_)) => Ok(false),
-        Err(Stop::Store(error)) => Err(error),
-    }
+    Ok(is_at_most_once(labels.iter().map(|label| (&*label.name, &*label.value))))
 }
 
 /// The copy, and the queues that it must not return to; or why the message is not copied.

@@ -9,9 +9,11 @@ use quorate_simpoint::{Bug, planted};
 use super::copies::Copies;
 use super::forward::Sent;
 use crate::error::Stop;
+use crate::exchanges::dead_routes::DeadRoutes;
 use crate::exchanges::options::Adapter;
 use crate::names::Name;
 use crate::outbox;
+use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
@@ -27,7 +29,7 @@ pub(super) fn of_publishes(namespace: u32) -> Unsent {
 
 /// Stands for the fan-out of one of these messages, with their source and without any target yet.
 pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
-    let Unsent { namespace, queue, sub, on, .. } = *of;
+    let Unsent { namespace, queue, sub, on, stopped, .. } = *of;
     let (first_position, to, dead_letter) = (of.position(number), of.to.clone(), of.dead_letter.clone());
     Unsent {
         namespace,
@@ -37,6 +39,7 @@ pub(super) fn like(of: &Unsent, number: usize) -> Unsent {
         first_position,
         to,
         dead_letter,
+        stopped,
         staged: u64::MAX,
         ..Unsent::default()
     }
@@ -78,6 +81,20 @@ pub(super) fn resume<S: Store>(
     if of.only.is_empty() {
         return first_attempt(tx, copies, of, target);
     }
+    if let Some(copy) = copies.messages().next().filter(|_| of.stopped) {
+        match DeadRoutes::of(tx, of.namespace, copy) {
+            Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
+            Ok(routes) if routes.stopped.contains(&of.only) => {
+                return Ok(Sent::Blocked(Blocked::NotPermitted));
+            }
+            // The queues of the working bindings have the dead letter.
+            Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
+                return Ok(Sent::Dropped("its binding was removed"));
+            }
+            Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
+            Err(Stop::Store(error)) => return Err(error),
+        }
+    }
     // Another queue of the same name is not bound, so it gets no publish. It does get dead letters.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
@@ -104,6 +121,8 @@ pub(super) fn first_attempt<S: Store>(
     let (mut rest, mut sent) = (&numbers[..], Sent::Blocked(Blocked::NoQueue));
     if outbox::exists(tx, &own)? {
         sent = Sent::Blocked(Blocked::Unspecified);
+    } else if of.stopped {
+        sent = Sent::Blocked(Blocked::NotPermitted);
     } else if let Some(id) = id {
         let together = rest.len() > 1 && copies.go_together(rest);
         if together && matches!(store(tx, copies, (of, id), rest)?, Sent::Stored) {

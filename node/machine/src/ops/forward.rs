@@ -17,7 +17,7 @@ use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::runs::{Run, State};
 use crate::subs::trace;
-use crate::tables::row::{self, Owner, Unsent};
+use crate::tables::row::{self, Class, Owner, Unsent};
 use crate::tables::{Blocked, EventKind, Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -25,13 +25,14 @@ use crate::work::{Kind, Step};
 use crate::{outbox, shared};
 
 /// The result of one attempt to copy a message.
-#[derive(Clone, Copy)]
 pub(super) enum Sent {
     Stored,
     /// Each of its queues gets it from an outbox of its own.
     HandedOn,
     /// It may succeed later.
     Blocked(Blocked),
+    /// It has to wait in the outbox of its class, which an earlier copy may have created.
+    Aside(Blocked, Class),
     /// It is not to be copied, for this reason.
     Dropped(&'static str),
 }
@@ -169,7 +170,11 @@ impl Copier {
             return outbox::push(tx, of.clone(), Blocked::Unspecified).map(|()| count);
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
-            match self.send(tx, of, sent, None, Blocked::Unspecified)? {
+            match self.send(tx, of, sent, None, false)? {
+                // The next entry sets it aside.
+                Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
+                    return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified).map(|()| count);
+                }
                 Sent::Blocked(why) if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
                 }
@@ -181,14 +186,14 @@ impl Copier {
     }
 
     /// Tries to copy one message. The permissions of `successor` count if the rule's own owner lacks them.
-    /// `before`: why the last attempt failed.
+    /// `has_waited`: it has been pending for lack of a route.
     pub(super) fn send<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         of: &Unsent,
         number: usize,
         successor: Option<&Owner>,
-        before: Blocked,
+        has_waited: bool,
     ) -> Result<Sent, StoreError> {
         if of.staged != 0 {
             if self.staged.staged != of.staged {
@@ -209,9 +214,7 @@ impl Copier {
         }
         let message = self.read(&tx.rows, of, number)?;
         let sent = match &of.dead_letter {
-            Some(to) => {
-                dead_letter::publish(tx, (of, number), to, &message, before == Blocked::Unroutable, permits)?
-            }
+            Some(to) => dead_letter::publish(tx, (of, number), to, &message, has_waited, permits)?,
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
         take_noted(tx, &mut self.fresh);
@@ -262,6 +265,7 @@ impl Sent {
             Self::Stored => Ok(()),
             Self::HandedOn => return Ok(()),
             Self::Blocked(why) => Err(why.as_reason()),
+            Self::Aside(..) => Err(Blocked::Unroutable.as_reason()),
             Self::Dropped(why) => Err(why),
         };
         account(tx, of, &Run::fresh(of.position(number), 1, State::Ready), done)

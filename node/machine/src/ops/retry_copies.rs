@@ -9,7 +9,7 @@ use crate::limits::FORWARD_ROWS_MIN;
 use crate::lookup;
 use crate::outbox;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Forwarding, Outbox, Owner, Unsent};
+use crate::tables::row::{self, Class, Forwarding, Outbox, Owner, Unsent};
 use crate::tables::{Blocked, Key, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -27,7 +27,7 @@ pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
         }
         let blocked = drain(tx, copier, &mut outbox, until)?;
         if outbox.messages == 0 {
-            tx.rows.delete(place)?;
+            outbox::delete(tx, place)?;
         } else {
             outbox::schedule(tx, place, &mut outbox, blocked)?;
             tx.put_message(place, &outbox)?;
@@ -36,7 +36,8 @@ pub(super) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
     Ok(())
 }
 
-/// Tries at least one copy, and stops at the first that is blocked.
+/// Tries at least one copy, and stops at the first that is blocked. A copy that is blocked because of its own
+/// content is set aside instead.
 fn drain<S: Store>(
     tx: &mut Tx<'_, S>,
     copier: &mut Copier,
@@ -52,6 +53,9 @@ fn drain<S: Store>(
         first: outbox.id,
         end: 0,
     });
+    if outbox.blocked() == Blocked::Unroutable {
+        outbox.waited_below = outbox.next;
+    }
     let goes_on = |tx: &Tx<'_, S>, blocked| {
         blocked == Blocked::Unspecified && (tx.steps[step].end == 0 || tx.rows.touched() < until)
     };
@@ -60,15 +64,19 @@ fn drain<S: Store>(
     {
         let (of, mut done): (Unsent, _) = (row::decode(&place, value)?, 0);
         let (is_abandoned, successor) = source(tx, &of)?;
+        let has_waited = of.class.is_some() || key::last_u64(&place)? < outbox.waited_below;
         while done < of.count() && goes_on(tx, blocked) {
             tx.steps[step].end += 1;
-            match copier.send(tx, &of, done, successor.as_ref(), outbox.blocked())? {
-                Sent::Blocked(why) if !is_abandoned => blocked = why,
-                sent => {
-                    sent.account(tx, &of, done)?;
-                    done += 1;
+            match copier.send(tx, &of, done, successor.as_ref(), has_waited)? {
+                sent if is_abandoned => sent.account(tx, &of, done)?,
+                Sent::Aside(why, class) => outbox::push(tx, of.set_aside(done, class), why)?,
+                Sent::Blocked(why @ Blocked::Unsuitable) if of.class.is_none() => {
+                    outbox::push(tx, of.set_aside(done, Class::default()), why)?;
                 }
+                Sent::Blocked(why) => blocked = why,
+                sent => sent.account(tx, &of, done)?,
             }
+            done += usize::from(blocked == Blocked::Unspecified);
         }
         outbox::remove(tx, outbox, (&Key::read(&place)?, of), done)?;
     }

@@ -80,7 +80,7 @@ impl Batch {
     ) -> Result<Vec<Targets>, Stop> {
         let (mut walk, mut targets, mut delays) = (Walk::new(tx, self.namespace), Vec::new(), Vec::new());
         for message in self.copies.messages() {
-            targets.push(walk.targets(tx, message, false)?);
+            targets.push(walk.targets(tx, message)?);
             delays.push(walk.delay_ms(message));
         }
         let count: u64 = targets.iter().map(|queues| queues.len() as u64).sum();

@@ -1,6 +1,8 @@
 //! Collects the messages that match a forward rule while an entry's commands are applied. `ops/forward.rs`
 //! publishes the copies afterwards.
 
+use quorate_terms::routing::parks_rejects;
+
 use super::runs::Run;
 use crate::command::{Forward, ForwardOn};
 use crate::error::Stop;
@@ -96,13 +98,16 @@ pub(crate) fn note<S: Store>(
 }
 
 /// Whether a message that a consumer parks leaves instead: for a dead-letter exchange, or because the
-/// consumer discards such messages.
+/// consumer discards such messages. The queue's labels prevail, since the consumer may not know a new policy.
 pub(crate) fn parked_leaves<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     consumer: u64,
 ) -> Result<bool, StoreError> {
-    let discards = tx.find_consumer(consumer)?.is_some_and(|row| row.discards);
+    let mut discards = tx.find_consumer(consumer)?.is_some_and(|row| row.discards);
+    if discards && let Some(row) = crate::exchanges::options::of(tx, sub.queue)? {
+        discards = !parks_rejects(row.options.labels.iter().map(|label| (&*label.name, &*label.value)));
+    }
     Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
 }
 

@@ -76,6 +76,23 @@ pub(crate) struct Unsent {
     /// Who lacks which staged messages. Each counts as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
+    /// They were set aside, in an outbox for this class.
+    #[prost(message, optional, tag = "22")]
+    pub class: Option<Class>,
+    /// Only stopped bindings led to the targets, so each attempt has to route the dead letter again.
+    #[prost(bool, tag = "23")]
+    pub stopped: bool,
+}
+
+/// Copies that are blocked because of their own content. Each class has its own outbox, so that it does not
+/// hold up the others. The default class is of those that a queue finds unsuitable.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Class {
+    /// Of a dead letter's routing keys, and of the headers that bindings look at.
+    #[prost(fixed64, tag = "1")]
+    pub hash: u64,
+    #[prost(string, optional, tag = "2")]
+    pub routing_key: Option<String>,
 }
 
 /// Staged messages for one queue.
@@ -107,15 +124,18 @@ impl Unsent {
         self.staged != 0 && self.dead_letter.is_none()
     }
 
-    /// Whether they wait at the queue that they were published to.
+    /// Whether they wait for space in the queue that they were published to.
     pub(crate) fn is_inbound(&self) -> bool {
-        self.is_published() && !self.only.is_empty()
+        self.is_published() && !self.only.is_empty() && self.class.is_none()
     }
 
     /// The target as people read it.
     pub(crate) fn target(&self) -> String {
         match (&self.dead_letter, self.only.as_str()) {
-            (Some(_), "") => self.to.clone(),
+            (Some(_), "") => match self.class.as_ref().and_then(|class| class.routing_key.as_ref()) {
+                Some(key) => format!("{} with the routing key {key:?}", self.to),
+                None => self.to.clone(),
+            },
             (None, "") => format!("queue {}", self.to),
             (_, queue) => format!("queue {queue}"),
         }
@@ -137,6 +157,14 @@ impl Unsent {
         self.first_position += self.lengths.len() as u64;
         self.offset += self.lengths.iter().sum::<u32>();
         Self { lengths: rest, ..self }
+    }
+
+    /// One of them alone, in a class.
+    pub(crate) fn set_aside(&self, number: usize, class: Class) -> Self {
+        let mut one = self.clone().behind(number);
+        one.lengths.truncate(1);
+        one.targets.truncate(1);
+        Self { class: Some(class), ..one }
     }
 
     /// The position of the original of one of them.

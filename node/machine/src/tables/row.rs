@@ -9,7 +9,7 @@ use crate::store::{Read, StoreError};
 use crate::tables::Key;
 
 pub(crate) use super::consumer::Consumer;
-pub(crate) use super::forward::{Forwarding, Target, Unsent};
+pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::outbox::{Link, Outbox, Pin, Staged, StagedMessage};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
@@ -152,6 +152,9 @@ pub(crate) struct Queue {
     /// The total of all rows that it ever had in [`super::Table::BodySizes`].
     #[prost(uint64, tag = "23")]
     pub body_bytes: u64,
+    /// How many outboxes hold its pending copies.
+    #[prost(uint64, tag = "24")]
+    pub outboxes: u64,
 }
 
 /// Positions that were left out.

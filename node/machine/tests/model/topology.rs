@@ -85,7 +85,9 @@ pub fn options() -> impl Strategy<Value = Twist> {
                 let (ready_limit, limits, single_active, normal_priority) = newer;
                 // Queues with priorities drop unroutable dead letters, as AMQP queues do by default.
                 let amqp = Label { name: "amqp.durable".into(), value: "true".into() };
-                let labels = Vec::from_iter((max_priority > 0).then_some(amqp));
+                let mut labels = Vec::from_iter((max_priority > 0).then_some(amqp));
+                let parks = Label { name: "x-quorate-on-reject".into(), value: "park".into() };
+                labels.extend((expires_ms == 2000).then_some(parks));
                 Twist::Options(
                     QueueOptions {
                         labels,

@@ -25,6 +25,7 @@ mod kv_quotas;
 mod lockstep;
 mod namespaces;
 mod outbox;
+mod outbox_classes;
 mod outbox_load;
 mod owners;
 mod parked;

@@ -19,14 +19,14 @@ use crate::fan_out::send;
 
 impl Both {
     /// `jobs` holds one message, so each publish dead-letters the one before.
-    fn publish(&mut self, bodies: &str) {
+    pub fn publish(&mut self, bodies: &str) {
         bodies
             .chars()
             .for_each(|body| self.run(Op::Publish(publish("jobs", (0, 0), 0, &[&body.to_string()]))));
     }
 
     /// Pending, forwarded and dropped copies of `jobs`.
-    fn counts(&self) -> [u64; 3] {
+    pub fn counts(&self) -> [u64; 3] {
         let Stat { pending_copies, counts, .. } =
             read::stat(&self.store, "default", "jobs", "").expect("it exists");
         [pending_copies, counts.forwarded, counts.not_forwarded]
@@ -66,7 +66,7 @@ pub fn declare(name: &str, exchange: &str, labels: &[(&str, &str)]) -> Op {
     Op::DeclareQueue(DeclareQueue { create: limited(name, 1, OnFull::DropOldest), options, replace: false })
 }
 
-const AMQP: (&str, &str) = ("amqp.durable", "true");
+pub const AMQP: (&str, &str) = ("amqp.durable", "true");
 
 /// For the golden files: leaves a row in each table of version 6.
 pub fn everything_new() -> Vec<Op> {
@@ -186,20 +186,6 @@ fn at_most_once_amqp_queue_drops_a_dead_letter_that_matches_no_binding() {
     let mut both = Both::with([declare("jobs", "amq.direct", &[AMQP])]);
     both.publish("ab");
     assert_eq!((both.counts(), both.warnings("jobs")), ([0, 0, 1], vec![Warning::CopiesDropped(1)]));
-}
-
-#[test]
-fn at_most_once_dead_letters_for_a_missing_exchange_wait_until_its_first_binding() {
-    for (key, expected) in [("dead", [0, 1, 0]), ("other", [0, 0, 1])] {
-        let mut both = Both::with([target("dead", 9), declare("jobs", "late", &[AMQP])]);
-        both.publish("ab");
-        both.run(Op::DeclareExchange(DeclareExchange { name: "late".into(), ..DeclareExchange::default() }));
-        both.wait();
-        assert_eq!(both.counts(), [1, 0, 0]);
-        both.run(bind("late", "dead", key));
-        both.wait();
-        assert_eq!(both.counts(), expected);
-    }
 }
 
 #[test]

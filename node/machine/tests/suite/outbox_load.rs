@@ -4,13 +4,16 @@ use quorate_machine::command::{
     Batch, CreateQueue, DeadLetter, DeclareQueue, Forward, OnFull, Op, PutNamespace, QueueOptions,
     QueueSettings, Quotas,
 };
-use quorate_machine::limits::{COMMAND_ROWS_MAX, ENTRY_ROWS, OUTBOX_RETRY_MS_MAX, PENDING_COPIES_MAX};
+use quorate_machine::limits::{
+    COMMAND_ROWS_MAX, ENTRY_ROWS, OUTBOX_RETRY_MS_MAX, OUTBOXES_AT_FULL_RATE, PENDING_COPIES_MAX,
+};
 use quorate_machine::read::{self, Stat};
 use quorate_machine::reply::Refusal;
 use quorate_machine::{apply, check};
 
 use crate::common::{World, publish};
 use crate::exchanges::bind;
+use crate::outbox_classes::{self, KEY, jobs, with_header};
 
 fn plain(name: &str) -> Op {
     Op::CreateQueue(CreateQueue { name: name.into(), ..CreateQueue::default() })
@@ -92,6 +95,17 @@ fn backlog_of_one_source_does_not_delay_the_dead_letters_of_another() {
     world.one(to("small", &["a", "b"])).expect("it is valid");
     assert_eq!(stat(world, "small-dead").length, 1);
     assert!(stat(world, "jobs").pending_copies > 10_000);
+}
+
+#[test]
+fn queue_with_very_many_unroutable_keys_retries_each_less_often() {
+    for (keys, is_due) in [(OUTBOXES_AT_FULL_RATE, true), (OUTBOXES_AT_FULL_RATE + 1, false)] {
+        let world = &mut world(vec![jobs("", &[])]);
+        let messages = (0..=keys).map(|key| with_header(KEY, &key.to_string(), 'x'));
+        world.one(outbox_classes::publish(messages)).expect("it is valid");
+        (0..2).for_each(|_| assert!(settle(world) < 2 * ENTRY_ROWS));
+        assert_eq!(world.after(OUTBOX_RETRY_MS_MAX).is_due(), is_due);
+    }
 }
 
 #[test]

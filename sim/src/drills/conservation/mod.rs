@@ -4,6 +4,7 @@
 //!
 //! Each source queue holds one message, so every publish pushes the one before it out to the targets.
 
+mod by_key;
 mod one_shot;
 
 use std::cell::Cell;
@@ -52,7 +53,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 }
             })?;
         }
-        match stage.rng.below(7) {
+        match stage.rng.below(8) {
             0 | 1 => {
                 let (queue, limit) = (*stage.rng.pick(&TARGETS), stage.rng.between(1, 3 * round + 2));
                 set_limit(stage, queue, limit)?;
@@ -70,9 +71,14 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 let node = stage.any_node();
                 stage.fail_power_within(node, 50);
             }
+            6 => {
+                let is_granted = stage.rng.percent(50);
+                by_key::set_granted(stage, is_granted)?;
+            }
             _ => stage.wait(ms(300))?,
         }
     }
+    by_key::set_granted(stage, false)?;
     publish(stage, &next)?; // pushes the last confirmed message out of its source
     ledger.close();
     set_bound(stage, true)?;
@@ -81,6 +87,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     // Two of the longest retry intervals: one for the exchange, one for its queues.
     stage.wait(ms(12_000))?;
     TARGETS.into_iter().chain(DIRECT).try_for_each(|queue| check(stage, queue, &confirmed))?;
+    by_key::finish(stage, &confirmed)?;
     ledger.check(stage)
 }
 
@@ -99,6 +106,7 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<one_shot::Ledger>> {
     stage.ask("declare the topology", move |root| {
         declare(root, host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST).expect("valid settings"))
     })?;
+    by_key::declare(stage)?;
     stage.ask("create the queue for requests", one_shot::declare)?;
     let (ledger, books) = (Rc::<one_shot::Ledger>::default(), Rc::clone(&stage.books));
     let (own, nodes, host) =
@@ -156,6 +164,7 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
                     let body = Bytes::copy_from_slice(&number.to_be_bytes());
                     transaction = transaction.publish(&client.raw_queue(source), body);
                 }
+                transaction = transaction.publish_via("amq.direct", by_key::message(number), "");
                 // Some are large enough for the queues to share one copy.
                 let body = number.to_be_bytes().repeat(if number % 16 == 0 { 2100 } else { 1 });
                 transaction =

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{DeclaredQueue, Outcome};
+use quorate_terms::routing::{ON_REJECT_LABEL, parks_rejects};
 
 use super::arguments::{Argument, Arguments};
 use super::vhost::{DURABLE_LABEL, POLICY_PREFIX};
@@ -23,6 +24,8 @@ pub(crate) struct Consuming {
     has_backoff: bool,
     /// What `x-quorate-on-reject` says: whether to discard.
     on_reject: Option<bool>,
+    /// The cluster then parks, even for a consumer that asks to discard.
+    queue_parks: bool,
     is_amqp_queue: bool,
     has_dead_letter_exchange: bool,
     own: Arguments,
@@ -37,6 +40,7 @@ impl Consuming {
             counts_requeues: sub.is_some_and(|sub| sub.max_attempts.is_some()),
             has_backoff: sub.and_then(|sub| sub.backoff).is_none_or(|(_, longest)| longest > NO_BACKOFF),
             is_amqp_queue: queue.options.labels.contains_key(DURABLE_LABEL),
+            queue_parks: parks_rejects(queue.options.labels.iter().map(|(name, value)| (&**name, &**value))),
             has_dead_letter_exchange: queue.options.dead_letter.is_some(),
             own: own.clone(),
             ..Self::default()
@@ -73,10 +77,11 @@ impl Consuming {
 
     /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.
     pub(crate) fn discards(&self) -> bool {
-        self.on_reject.unwrap_or(self.is_amqp_queue)
+        self.on_reject.unwrap_or(self.is_amqp_queue) && !self.queue_parks
     }
 
-    /// The same before format version 6, when the gateway has to do it with an acknowledgement.
+    /// The same where the gateway has to do it with an acknowledgement: before format version 6, and for
+    /// a consumer that overrides its queue.
     pub(crate) fn acknowledges_rejects(&self) -> bool {
         self.on_reject == Some(true) && !self.has_dead_letter_exchange
     }
@@ -86,9 +91,7 @@ impl Consuming {
         match one.name {
             "x-consumer-timeout" => self.timeout = one.millis(1)?,
             "x-quorate-lease-headers" => self.with_lease = one.boolean()?,
-            "x-quorate-on-reject" => {
-                self.on_reject = Some(one.one_of(&[("park", false), ("discard", true)])?)
-            }
+            ON_REJECT_LABEL => self.on_reject = Some(one.one_of(&[("park", false), ("discard", true)])?),
             _ => return Ok(false),
         }
         Ok(true)

@@ -11,7 +11,7 @@ use super::arguments::Arguments;
 use super::policy::{Applied, Policies, Target};
 use super::reconcile;
 use super::settings::{check, settings};
-use super::vhost::{DURABLE_LABEL, Vhost, equivalent};
+use super::vhost::{DURABLE_LABEL, POLICY_PREFIX, STORED_POLICY_LABEL, Vhost, equivalent};
 use crate::exception::{PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
 
@@ -52,6 +52,16 @@ pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Durat
     options.expires.into_iter().chain(is_exclusive.then_some(EXCLUSIVE_EXPIRY)).min()
 }
 
+/// For errors whose cause may be an argument that the client did not send.
+fn policy_note(options: &QueueOptions) -> String {
+    let names: Vec<_> = options.labels.keys().filter_map(|name| name.strip_prefix(POLICY_PREFIX)).collect();
+    match options.labels.get(STORED_POLICY_LABEL) {
+        _ if names.is_empty() => String::new(),
+        Some(policy) => format!("; policy '{policy}' sets {}", names.join(", ")),
+        None => format!("; a policy sets {}", names.join(", ")),
+    }
+}
+
 impl QueueSpec {
     pub(super) fn resolve(&self, vhost: &Vhost, stored: &Policies) -> Result<(NewQueue, QueueOptions)> {
         if !is_queue_name(&self.name) || self.name.len() > QUEUE_NAME_BYTES_MAX {
@@ -65,9 +75,13 @@ impl QueueSpec {
         let policy = vhost.policy(stored, Target::of_queue(own.get("x-queue-type")), &self.name);
         let all =
             own.clone().over(policy.as_ref().map(|policy| policy.arguments.clone()).unwrap_or_default());
-        let (new, mut options) = settings(&all, vhost.is_current())?;
-        check(&new)?;
+        let (mut new, mut options) = settings(&all, vhost.is_current())?;
+        // A policy's rule is for those of its queues that have a delivery limit.
+        if own.get("x-quorate-on-exhausted").is_none() && new.default_subscription.max_attempts.is_none() {
+            new.default_subscription.on_exhausted = None;
+        }
         options.labels = own.labels("").chain(policy.iter().flat_map(Applied::labels)).collect();
+        check(&new).map_err(|why| why.noting(&policy_note(&options)))?;
         options.labels.insert(DURABLE_LABEL.into(), self.durable.to_string());
         options.labels.extend(self.owner.clone().map(|owner| (OWNER_LABEL.into(), owner)));
         (options.auto_delete, options.expires) = (self.auto_delete, expiry(&options, self.owner.is_some()));
@@ -82,7 +96,10 @@ impl QueueSpec {
         let (current, stored) = futures::try_join!(find(), vhost.stored_policies())?;
         let (new, options) = self.resolve(vhost, &stored)?;
         let Some(queue) = current else {
-            vhost.check(topology.declare_queue(&self.name, new, options).await)?;
+            let note = policy_note(&options);
+            vhost
+                .check(topology.declare_queue(&self.name, new, options).await)
+                .map_err(|why| why.noting(&note))?;
             // Another client may have been first.
             return find()
                 .await?

@@ -2,19 +2,31 @@
 
 use twox_hash::XxHash3_128;
 
-use super::{Due, Key, QueueId, Table};
+use super::{Due, Fields, Key, QueueId, Table};
 use crate::store::StoreError;
-use crate::tables::row::Unsent;
+use crate::tables::row::{Class, Unsent};
 
 /// Each subscription has its own outbox for a target, because their rules can have different owners.
 pub(crate) fn outbox(of: &Unsent) -> Key {
+    outbox_of_class(of, of.class.as_ref())
+}
+
+pub(crate) fn outbox_of_class(of: &Unsent, class: Option<&Class>) -> Key {
     let kind = match &of.dead_letter {
         _ if of.staged != 0 => "staged",
         Some(_) => "exchange",
         None => "queue",
     };
-    let target = [kind, &of.from_subscription, &of.to, &of.only].join("\0");
-    Key::table(Table::Outbox).queue(of.source()).u128(XxHash3_128::oneshot(target.as_bytes()))
+    let mut target = [kind, &of.from_subscription, &of.to, &of.only].join("\0").into_bytes();
+    if let Some(class) = class {
+        target.push(0);
+        target.extend(class.hash.to_be_bytes());
+    }
+    Key::table(Table::Outbox).queue(of.source()).u128(XxHash3_128::oneshot(&target))
+}
+
+pub(crate) fn source_of_outbox(outbox: &[u8]) -> Result<QueueId, StoreError> {
+    Fields::of(&outbox[..outbox.len().saturating_sub(size_of::<u128>())]).queue()
 }
 
 pub(crate) fn all_pending(outbox: u64) -> Key {

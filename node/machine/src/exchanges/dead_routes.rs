@@ -1,0 +1,31 @@
+//! Routes a dead letter, also along the bindings that are stopped because their owners lack permission.
+
+use super::walk::{Targets, Walk};
+use crate::error::Stop;
+use crate::message::Message;
+use crate::store::Store;
+use crate::tables::row::Class;
+use crate::tx::Tx;
+use crate::versions::OUTBOXES;
+
+pub(crate) struct DeadRoutes {
+    pub working: Targets,
+    /// The queues that only stopped bindings lead to, in the order of their names.
+    pub stopped: Vec<String>,
+    pub class: Class,
+    pub delay_ms: u64,
+}
+
+impl DeadRoutes {
+    pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, namespace: u32, copy: &Message) -> Result<Self, Stop> {
+        let mut walk = Walk::of_dead_letter(tx, namespace);
+        let (working, mut stopped) = (walk.targets(tx, copy)?, Vec::new());
+        if tx.version >= OUTBOXES && walk.has_met_stopped() {
+            walk = Walk::of_dead_letter(tx, namespace).ignoring_owners();
+            let all = walk.targets(tx, copy)?;
+            let others = all.iter().filter(|one| working.binary_search(one).is_err());
+            stopped.extend(others.map(|(queue, _)| queue.clone()));
+        }
+        Ok(Self { working, stopped, class: walk.class(copy), delay_ms: walk.delay_ms(copy).unwrap_or(0) })
+    }
+}

@@ -1,0 +1,162 @@
+//! Tests that a copy which is blocked by its own route or content waits without holding up the others.
+
+use prost::Message as _;
+use quorate_machine::command::{
+    Bind, Binding, CreateQueue, DeclareExchange, Exchange, ExchangeKind, Forward, HeaderRule, OnFull, Op,
+    Publish, Retain,
+};
+use quorate_machine::message::{Header, Message};
+use quorate_machine::read::Warning;
+use quorate_machine::tables::{Blocked, Table};
+
+use crate::both::Both;
+use crate::exchanges::bind;
+use crate::outbox::{AMQP, declare, limited, target};
+
+/// `jobs` holds one message, and dead-letters the one before with that message's own routing key.
+pub fn jobs(exchange: &str, labels: &[(&str, &str)]) -> Op {
+    let Op::DeclareQueue(mut jobs) = declare("jobs", exchange, labels) else { unreachable!() };
+    jobs.options.dead_letter.as_mut().expect("it has one").routing_key = None;
+    Op::DeclareQueue(jobs)
+}
+
+pub fn publish(messages: impl IntoIterator<Item = Message>) -> Op {
+    let (lengths, messages) =
+        Publish::pack(&messages.into_iter().map(|one| one.encode_to_vec()).collect::<Vec<_>>());
+    Op::Publish(Publish { queue: "jobs".into(), lengths, messages, ..Publish::default() })
+}
+
+pub fn with_header(name: &str, value: &str, body: char) -> Message {
+    let headers = vec![Header { name: name.into(), value: value.to_owned().into() }];
+    Message { headers, body: body.to_string().into(), ..Message::default() }
+}
+
+/// Publishes each letter with a header that says whether it is `upper` or `lower` case.
+fn letters(both: &mut Both, header: &str, bodies: &str) {
+    for body in bodies.chars() {
+        both.run(publish([with_header(header, if body.is_uppercase() { "upper" } else { "lower" }, body)]));
+    }
+}
+
+pub const KEY: &str = "quorate-routing-key";
+
+fn by_header(case: &str) -> Op {
+    let headers = vec![HeaderRule { name: "case".into(), value: Some(case.into()) }];
+    let binding =
+        Binding { source: "amq.headers".into(), target: case.into(), headers, ..Binding::default() };
+    Op::Bind(Bind { binding, ..Bind::default() })
+}
+
+fn exchange(name: &str, kind: ExchangeKind, alternate: &str) -> Op {
+    let exchange = Exchange { kind: kind.into(), alternate: alternate.into(), ..Exchange::default() };
+    Op::DeclareExchange(DeclareExchange { name: name.into(), exchange, ..DeclareExchange::default() })
+}
+
+#[test]
+fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
+    let route = |name: &str, case: &str| match name {
+        "" => vec![target(case, 9)],
+        "amq.headers" => vec![target(case, 9), by_header(case)],
+        _ => vec![target(case, 9), bind("amq.direct", case, case)],
+    };
+    for (name, header) in [("amq.direct", KEY), ("", KEY), ("front", KEY), ("amq.headers", "case")] {
+        let mut both = Both::with([exchange("front", ExchangeKind::Direct, "amq.direct"), jobs(name, &[])]);
+        route(name, "lower").into_iter().for_each(|op| both.run(op));
+        letters(&mut both, header, "AaBbC");
+        both.wait();
+        assert_eq!((both.bodies("lower").as_str(), both.counts()), ("ab", [2, 2, 0]), "{name}");
+        let key = if header == KEY { "upper" } else { "jobs" };
+        let to = format!("exchange {name:?} with the routing key {key:?}");
+        assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]);
+        route(name, "upper").into_iter().for_each(|op| both.run(op));
+        letters(&mut both, header, "cd"); // C is routable at once, but must wait for A and B
+        both.wait();
+        assert_eq!([both.bodies("upper"), both.bodies("lower")], ["ABC", "abc"], "{name}");
+        assert!([Table::Outbox, Table::Pending, Table::Pin].iter().all(|table| both.is_empty(*table)));
+    }
+}
+
+#[test]
+fn dead_letters_with_different_keys_keep_their_order_while_the_exchange_has_no_binding() {
+    let mut both = Both::with([target("dead", 9), jobs("amq.fanout", &[])]);
+    letters(&mut both, KEY, "AaBbC");
+    both.wait();
+    both.run(bind("amq.fanout", "dead", ""));
+    both.wait();
+    assert_eq!(both.bodies("dead"), "AaBb");
+}
+
+#[test]
+fn at_most_once_dead_letters_that_waited_for_their_exchange_also_wait_for_their_binding() {
+    let mut both = Both::with([target("lower", 9), target("upper", 9), jobs("late", &[AMQP])]);
+    letters(&mut both, KEY, "AaBC");
+    both.run(exchange("late", ExchangeKind::Direct, ""));
+    both.run(bind("late", "lower", "lower"));
+    both.wait();
+    letters(&mut both, KEY, "x"); // C never waited, so it is dropped as in RabbitMQ
+    assert_eq!(both.counts(), [2, 1, 1]);
+    both.run(bind("late", "upper", "upper"));
+    both.wait();
+    assert_eq!([both.bodies("upper"), both.bodies("lower")], ["AB", "a"]);
+}
+
+/// The owner of the binding to `stopped` has lost its grants, and "ab" were dead-lettered since.
+fn with_stopped_binding(source: &str) -> Both {
+    let mut both = Both::with([target("works", 9), target("stopped", 9), jobs("amq.fanout", &[AMQP])]);
+    both.run(bind("amq.fanout", "works", ""));
+    both.run(exchange("inner", ExchangeKind::Fanout, ""));
+    let binding = Binding {
+        source: "amq.fanout".into(),
+        target: "inner".into(),
+        to_exchange: true,
+        ..Binding::default()
+    };
+    both.run(Op::Bind(Bind { binding, ..Bind::default() }));
+    ["root", "app"].into_iter().for_each(|name| both.set_user(name, true));
+    both.run_as("app", bind(source, "stopped", ""));
+    both.run(both.put_user("app", Some(Vec::new())));
+    both.publish("abc");
+    both.wait();
+    assert_eq!([both.bodies("works"), both.bodies("stopped")], ["ab", ""]);
+    assert_eq!(
+        both.warnings("jobs"),
+        [Warning::CopiesBlocked("queue stopped".into(), 2, Blocked::NotPermitted)]
+    );
+    both
+}
+
+#[test]
+fn stopped_binding_gets_its_dead_letters_in_order_when_it_works_again() {
+    for source in ["amq.fanout", "inner"] {
+        let mut both = with_stopped_binding(source);
+        both.set_user("app", true);
+        both.publish("d");
+        both.wait();
+        assert_eq!([both.bodies("works"), both.bodies("stopped")], ["abc", "abc"]);
+    }
+}
+
+#[test]
+fn removing_a_stopped_binding_frees_its_copies() {
+    let mut both = with_stopped_binding("amq.fanout");
+    let Op::Bind(stopped) = bind("amq.fanout", "stopped", "") else { unreachable!() };
+    both.run(Op::Bind(Bind { remove: true, ..stopped }));
+    both.wait();
+    assert_eq!((both.bodies("stopped").as_str(), both.counts()), ("", [0, 2, 2]));
+}
+
+#[test]
+fn copy_without_the_key_that_its_target_requires_does_not_delay_those_with_one() {
+    let forward = Forward { dropped: "dead".into(), ..Forward::default() };
+    let with_rule = Op::CreateQueue(CreateQueue { forward, ..limited("jobs", 1, OnFull::DropOldest) });
+    for source in [with_rule, declare("jobs", "", &[])] {
+        let mut dead = CreateQueue { name: "dead".into(), ..CreateQueue::default() };
+        dead.queue.retain = Retain { latest_per_key: true, ..Retain::default() };
+        let mut both = Both::with([Op::CreateQueue(dead), source]);
+        for (key, body) in [("", "a"), ("1", "b"), ("", "c"), ("2", "d"), ("", "e")] {
+            both.run(publish([Message { key: key.into(), body: body.into(), ..Message::default() }]));
+        }
+        both.wait();
+        assert_eq!((both.bodies("dead").as_str(), both.counts()), ("bd", [2, 2, 0]));
+    }
+}
