@@ -13,6 +13,9 @@ interface Order {
   card: string;
 }
 
+// The number of keys is limited, so those that are written for each order must expire.
+const KEEP = { ttl: 30 * 86_400_000 };
+
 async function main() {
   await using client = new Client();
   const reserves = client.queue<Order>('saga-reserve');
@@ -25,12 +28,12 @@ async function main() {
   async function step(job: Job<Order>, status: string) {
     const key = `order/${job.value.id}`;
     const seen = await client.kv.get(key);
-    return job.transaction().requireUnchanged(key, seen).put(key, status);
+    return job.transaction().requireUnchanged(key, seen).put(key, status, KEEP);
   }
 
   reserves.worker(async (job) => {
     const reserved = await step(job, 'reserved');
-    return reserved.put(`reserved/${job.value.id}`, '1 book').publish(charges, job.value);
+    return reserved.put(`reserved/${job.value.id}`, '1 book', KEEP).publish(charges, job.value);
   });
   charges.worker(async (job) => {
     if (job.value.card === 'expired') return (await step(job, 'declined')).publish(cancels, job.value);
@@ -44,7 +47,7 @@ async function main() {
     { id: 2, card: 'expired' },
   ]) {
     const key = `order/${order.id}`;
-    await client.transaction().put(key, 'placed').publish(reserves, order).commit();
+    await client.transaction().put(key, 'placed', KEEP).publish(reserves, order).commit();
     let status = await client.kv.get<string>(key);
     while (status?.value !== 'shipped' && status?.value !== 'cancelled') {
       status = await client.kv.wait<string>(key, { version: status?.version });

@@ -5,6 +5,7 @@ import { Engine } from './engine';
 import { Kv } from './kv';
 import { Queue } from './queue';
 import { SharedProducers } from './shared-producers';
+import { checkApi, Tracing } from './tracing';
 import { Transaction } from './transaction';
 import { abortable, type CallOptions } from './waiting';
 
@@ -29,6 +30,8 @@ export interface ClientOptions {
   clientKey?: string;
   /** Gets the problems that no call reports, such as a handler's exception. Default: `console.warn`. */
   onWarning?: (message: string, error?: unknown) => void;
+  /** The module `@opentelemetry/api`. Messages then carry the active trace, and handlers run in a span. */
+  openTelemetry?: object;
 }
 
 const { string } = check;
@@ -45,6 +48,7 @@ const clientOptions = check.shape<ClientOptions>({
   clientCert: string,
   clientKey: string,
   onWarning: check.callback,
+  openTelemetry: checkApi,
 });
 
 function warnOnConsole(message: string, error?: unknown): void {
@@ -60,7 +64,9 @@ export class Client implements AsyncDisposable {
   #closing: Promise<void> | undefined;
 
   constructor(options?: ClientOptions) {
-    this.#engine = new Engine(clientOptions(options), options?.onWarning ?? warnOnConsole);
+    const checked = clientOptions(options);
+    const tracing = options?.openTelemetry && new Tracing(options.openTelemetry);
+    this.#engine = new Engine(checked, options?.onWarning ?? warnOnConsole, tracing);
     this.#producers = new SharedProducers(this.#engine);
     this.kv = new Kv(this.#engine);
   }

@@ -1,8 +1,9 @@
 import { isUtf8 } from 'node:buffer';
-import { isMap, isPromise, isSet, isUint8Array } from 'node:util/types';
+import { isPromise, isUint8Array } from 'node:util/types';
 import * as check from './check';
 import { DecodeError, EncodeError } from './errors';
-import { describe } from './failure';
+import { describe, ignore } from './failure';
+import { parse, stringify } from './json';
 
 /** Converts between values and bytes. Its methods throw to reject their input. */
 export interface Codec<T> {
@@ -11,7 +12,7 @@ export interface Codec<T> {
   /** A string stands for its UTF-8. */
   encode(value: T): Uint8Array | string;
   decode(body: Uint8Array): T;
-  /** Whether to decode a message of this type. Default: the codec's own type, or an unspecified one. */
+  /** Whether to decode a message of this type. Default: only its own. An unspecified type is always tried. */
   accepts?(contentType: string): boolean;
 }
 
@@ -24,37 +25,39 @@ function essence(contentType: string): string {
   return contentType.split(';', 1)[0]!.trim().toLowerCase();
 }
 
-function rejectLossy(key: string, value: unknown): unknown {
-  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
-  if (isMap(value) || isSet(value) || isPromise(value))
-    throw new TypeError('JSON has no Map, Set or Promise');
-  check.string(key, 'a key');
-  return typeof value === 'string' ? check.string(value, 'text') : value;
+function isJson(type: string): boolean {
+  return type === 'application/json' || /^application\/json$|\+json$/.test(essence(type));
+}
+
+/** `curl -d` sends the form type unless it is given another. */
+function isUnspecified(type: string): boolean {
+  return ['', 'application/x-www-form-urlencoded'].includes(essence(type));
 }
 
 /**
- * JSON, the default codec. `validate` gets each parsed value, and returns it or throws. Without it, `T` is
- * not checked at run time.
+ * JSON, the default codec. An integer beyond 2^53 - 1 is read as a `bigint`. `validate` gets each value as
+ * it is read, or would be read after a write, and returns it or throws. Without it, `T` is not checked.
  */
 export function json<T = unknown>(validate?: (value: unknown) => T): Codec<T> {
   if (validate !== undefined) check.callback(validate, 'validate');
   return {
     contentType: 'application/json',
-    accepts: (type) => type === 'application/json' || /^$|^application\/json$|\+json$/.test(essence(type)),
+    accepts: (type) => isJson(type) || isUnspecified(type),
     encode(value) {
-      const encoded = JSON.stringify(value) as string | undefined;
-      if (encoded === undefined) throw new TypeError(`JSON has no ${typeof value}`);
-      // A replacer is slow, so it runs only if the output has a trace of what it rejects.
-      return /null|\{\}|\\ud/.test(encoded) ? JSON.stringify(value, rejectLossy) : encoded;
+      const encoded = stringify(value);
+      const checked = validate?.(parse(encoded));
+      // A write cannot wait for it, and an unhandled rejection would end the process.
+      if (validate && isPromise(checked)) checked.catch(ignore);
+      return encoded;
     },
     decode(body) {
-      const value: unknown = JSON.parse(utf8(body));
+      const value = parse(utf8(body));
       return validate ? validate(value) : (value as T);
     },
   };
 }
 
-/** Strings, as UTF-8. */
+/** Strings, as UTF-8. It also reads a JSON message that is a string. */
 export const text: Codec<string> = {
   contentType: 'text/plain; charset=utf-8',
   encode: (value) => check.string(value, 'it'),
@@ -91,15 +94,17 @@ export function encode<T>(codec: Codec<T>, value: T): Uint8Array | string {
 }
 
 function accepts<T>(codec: Codec<T>, type: string): boolean {
-  if (codec.accepts) return codec.accepts(type);
   const own = codec.contentType;
-  return type === own || !type || !own || essence(type) === essence(own);
+  if (codec.accepts) return codec.accepts(type) || isUnspecified(type);
+  return type === own || !own || isUnspecified(type) || essence(type) === essence(own);
 }
 
 /** @internal */
 export function decode<T>(codec: Codec<T>, body: Uint8Array, what: string, type?: string): T {
   try {
     if (type === undefined || accepts(codec, type)) return codec.decode(body);
+    if ((codec.decode as unknown) === utf8 && isJson(type))
+      return check.string(JSON.parse(utf8(body)), 'its JSON') as T;
     throw new TypeError(`its content type is "${type}", not "${codec.contentType}"`);
   } catch (cause) {
     const action = 'use the codec that it was written with, or read the raw bytes';

@@ -106,7 +106,10 @@ export class Consumer<T = unknown> implements AsyncIterable<Delivery<T>>, AsyncD
     }
   }
 
-  /** Waits for the settles in flight, then releases all other messages. */
+  /**
+   * Waits for the settles in flight, then releases all other messages. The last one whose `value` threw
+   * counts a failed attempt instead.
+   */
   async close(options?: CallOptions): Promise<void> {
     const signal = check.signalOf(options);
     await abortable(this.#closing?.catch(ignore) ?? (this.#closing = this.#detach()), signal);

@@ -69,6 +69,11 @@ export class Delivery<T = unknown> extends Message<T> {
   }
 
   /** @internal */
+  override failed(error: unknown): void {
+    this.#settler.suspect = [this.#lease, error];
+  }
+
+  /** @internal */
   held(): [Engine, object] {
     this.#settler.flush(); // earlier acknowledgements go before the transaction
     return [this.#settler.engine, { delivery: [this.#settler.id, this.#lease] }];

@@ -1,6 +1,7 @@
 // Calls into the Rust client (client/binding lists the operations), and closes what is open on it.
 import { loadAddon, type NativeEngine, type Pending, type RawReply } from './addon';
 import { closed, describe, type Failure, ignore, toError } from './failure';
+import type { Tracing } from './tracing';
 import { abortable, yieldIfDue } from './waiting';
 
 export interface Reply<T> {
@@ -38,7 +39,11 @@ export class Engine {
   #lastId = 0;
   #isDestroyed = false;
 
-  constructor(options: object, onWarning: (message: string, error?: unknown) => void) {
+  constructor(
+    options: object,
+    onWarning: (message: string, error?: unknown) => void,
+    readonly tracing?: Tracing,
+  ) {
     const addon = loadAddon();
     try {
       this.#native = new addon.Engine(JSON.stringify(options));

@@ -10,6 +10,7 @@ export * from './errors';
 export type { Job } from './job';
 export type { Kv, KvEntry, ReadOptions, WaitOptions } from './kv';
 export type { Message, MessageOptions } from './message';
+export type { Handler, HandlerResult, Middleware } from './middleware';
 export { Park, Retry, type RetryOptions, Snooze } from './outcome';
 export { PublishError } from './producer';
 export type {
@@ -34,4 +35,4 @@ export type {
   Transaction,
 } from './transaction';
 export type { CallOptions } from './waiting';
-export type { Handler, HandlerResult, Worker, WorkerOptions } from './worker';
+export type { Worker, WorkerOptions } from './worker';

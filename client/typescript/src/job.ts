@@ -1,6 +1,7 @@
 import type { Codec } from './codec';
 import type { Engine } from './engine';
 import { StaleLeaseError } from './errors';
+import { invalid } from './failure';
 import { type Incoming, Message } from './message';
 import { Transaction } from './transaction';
 
@@ -10,6 +11,7 @@ export class Job<T = unknown> extends Message<T> {
   readonly #ids: [worker: number, job: number];
   /** Created on demand, because it costs more than the rest of a job. */
   #controller: AbortController | undefined;
+  #transactions: Transaction[] | undefined;
 
   /** @internal */
   constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>, engine: Engine, ids: [number, number]) {
@@ -23,14 +25,36 @@ export class Job<T = unknown> extends Message<T> {
     return (this.#controller ??= new AbortController()).signal;
   }
 
-  /** If the handler returns this transaction, it commits together with the acknowledgement. */
+  /**
+   * If the handler returns this transaction, it commits together with the acknowledgement. If it has steps
+   * and is not returned, committed or abandoned, the message fails.
+   */
   transaction(): Transaction {
-    return new Transaction(this.#engine);
+    const transaction = new Transaction(this.#engine);
+    (this.#transactions ??= []).push(transaction);
+    return transaction;
   }
 
   /** A transaction that answers `Queue.request`, for the handler to return. */
   reply(answer: unknown): Transaction {
     return this.transaction().reply(this, answer);
+  }
+
+  /** @internal Middleware may go on after an exception; the transactions that it cut short are not forgotten. */
+  async run<R>(handler: (job: this) => R): Promise<Awaited<R>> {
+    const earlier = this.#transactions?.length ?? 0;
+    try {
+      return await handler(this);
+    } catch (error) {
+      this.#transactions?.splice(earlier);
+      throw error;
+    }
+  }
+
+  /** @internal Throws if acknowledging the message would lose steps. */
+  checkNothingForgotten(result: unknown): void {
+    if (!this.#transactions?.some((it) => it !== result && it.isPending)) return;
+    throw invalid('the handler did not `return` its transaction; return, commit or abandon it');
   }
 
   /** @internal */

@@ -1,12 +1,14 @@
 import * as check from './check';
-import { checkCodec, decode, json } from './codec';
+import { checkCodec, type Codec, decode, json } from './codec';
 import type { Engine } from './engine';
 import type { Span } from './packer';
+import { printable } from './printable';
 import { type CodecOptions, type PutOptions, Transaction } from './transaction';
 import type { CallOptions } from './waiting';
 
 export interface KvEntry<T = unknown> {
   readonly key: string;
+  /** Throws `DecodeError` if the codec rejects it; the other fields can still be read. */
   readonly value: T;
   /** Increases with every write in the namespace. */
   readonly version: bigint;
@@ -36,6 +38,27 @@ const waitOptions = check.shape<WaitOptions<unknown>>({
   timeout: check.millis,
 });
 const putOptions = check.shape<PutOptions<unknown> & CallOptions>({ ...common, ttl: check.millis });
+
+/** An entry is plain data, unless its value cannot be decoded: only reading that value fails. */
+function entryOf<T>(stored: Page['entries'][number], data: Uint8Array, codec: Codec<T>): KvEntry<T> {
+  const { key, value, version, expires_ms } = stored;
+  const rest = { version: BigInt(version), expiresAt: expires_ms ? new Date(expires_ms) : undefined };
+  try {
+    return printable({
+      key,
+      value: decode(codec, data.subarray(...value), `the value of "${key}"`),
+      ...rest,
+    });
+  } catch (error) {
+    return printable({
+      key,
+      get value(): T {
+        throw error;
+      },
+      ...rest,
+    });
+  }
+}
 
 /** The namespace's key-value store. Reads are linearizable. For conditional writes, use a transaction. */
 export class Kv {
@@ -97,12 +120,7 @@ export class Kv {
 
   async #read<T>(read: object, { codec = json<T>(), signal }: ReadOptions<T> = {}) {
     const { value: page, data } = await this.#engine.call<Page>('kv', read, undefined, signal);
-    const entries = page.entries.map(({ key, value, version, expires_ms }) => ({
-      key,
-      value: decode(codec, data.subarray(...value), `the value of "${key}"`),
-      version: BigInt(version),
-      expiresAt: expires_ms ? new Date(expires_ms) : undefined,
-    }));
+    const entries = page.entries.map((stored) => entryOf(stored, data, codec));
     return { entries, more: page.more };
   }
 }

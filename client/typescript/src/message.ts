@@ -36,6 +36,7 @@ const messageOptions = check.shape<MessageOptions>(messageChecks);
 
 /** @internal */
 export function outgoing<T>(
+  { tracing }: Engine,
   packer: Packer,
   codec: Codec<T>,
   value: T,
@@ -44,6 +45,10 @@ export function outgoing<T>(
 ) {
   const body = encode(codec, value);
   const message = shape(options, 'options', packer);
+  if (tracing) {
+    const headers = (message.headers ??= []) as [string, Span][];
+    for (const [name, text] of tracing.headers(headers)) headers.push([name, packer.add(text)]);
+  }
   message.body = packer.add(body);
   return message;
 }
@@ -80,12 +85,24 @@ export abstract class Message<T = unknown> {
 
   /** The decoded body. Throws `DecodeError` if the codec rejects it; the message can still be settled. */
   get value(): T {
+    try {
+      return this.#decoded();
+    } catch (error) {
+      this.failed?.(error);
+      throw error;
+    }
+  }
+
+  #decoded(): T {
     if (this.#codec) {
-      this.#value = decode(this.#codec, this.body, `message ${this.#fields[0]}`, this.contentType);
+      this.#value = decode(this.#codec, this.body, 'the message', this.contentType);
       this.#codec = undefined;
     }
     return this.#value as T;
   }
+
+  /** @internal Learns of an exception that is due to this message. */
+  failed?(error: unknown): void;
 
   get position(): bigint {
     return BigInt(this.#fields[0]);
@@ -147,7 +164,7 @@ export abstract class Message<T = unknown> {
     const { position, token, attempt, id, key, subject, headers } = this;
     const fields = { position, token, attempt, id, key, subject, headers };
     try {
-      return { value: this.value, ...fields };
+      return { value: this.#decoded(), ...fields };
     } catch {
       return { body: this.body, ...fields };
     }

@@ -3,6 +3,7 @@ import type { Engine } from './engine';
 import { OverloadedError, type QuorateError } from './errors';
 import { closed, type Failure, ignore, toError } from './failure';
 import { Packer } from './packer';
+import { printable } from './printable';
 import type { Receipt } from './receipt';
 
 const BATCH_MESSAGES = 256;
@@ -132,7 +133,8 @@ export class Outbox implements AsyncDisposable {
       if (Array.isArray(result)) {
         const [first, count, duplicate] = result;
         let position = BigInt(first);
-        for (let n = 0; n < count; n++) items[next++]!.resolve({ position: position++, duplicate });
+        for (let n = 0; n < count; n++)
+          items[next++]!.resolve(printable({ position: position++, duplicate }));
       } else {
         this.#fail(items[next++]!, toError(result));
       }

@@ -45,17 +45,31 @@ export class Snooze {
   }
 }
 
-/** @internal Goes by `kind`, as the types do, so that a copy of an outcome is never taken for success. */
+/** @internal */
+export function isOutcome(value: unknown): boolean {
+  return value instanceof Retry || value instanceof Park || value instanceof Snooze;
+}
+
+const FIELDS = new Map([
+  ['retry', ['kind', 'after', 'reason']],
+  ['park', ['kind', 'reason']],
+  ['snooze', ['kind', 'after']],
+]);
+
+/**
+ * @internal Goes by shape, as the types do, so that a copy of an outcome is never taken for success. A record
+ * that has such a `kind` among other fields is no outcome.
+ */
 export function settlement(result: unknown): object | undefined {
   const outcome = result as Retry | Park | Snooze | undefined;
-  switch (outcome?.kind) {
+  const fields = outcome?.kind && FIELDS.get(outcome.kind);
+  if (!fields || !(isOutcome(result) || Object.keys(outcome).every((key) => fields.includes(key)))) return;
+  switch (outcome.kind) {
     case 'retry':
       return { retry: { after_ms: outcome.after, reason: outcome.reason } };
     case 'park':
       return { park: { reason: outcome.reason } };
     case 'snooze':
       return { release: { after_ms: outcome.after } };
-    default:
-      return undefined;
   }
 }

@@ -77,7 +77,11 @@ export abstract class Publisher<T = unknown> {
       if (options?.signal?.aborted) throw options.signal.reason;
       outbox = this.#outbox();
       outbox.checkRoom();
-      item = outbox.add((to) => outgoing(to, this.codec, value, options, publishOptions), resolve, reject);
+      item = outbox.add(
+        (to) => outgoing(outbox.engine, to, this.codec, value, options, publishOptions),
+        resolve,
+        reject,
+      );
     });
     return item && options?.signal ? abortable(stored, options.signal, () => outbox.withdraw(item!)) : stored;
   }
@@ -95,7 +99,13 @@ export abstract class Publisher<T = unknown> {
     const add = (value: T, index: number) =>
       new Promise<Receipt | QuorateError>((resolve) => {
         try {
-          items.push(outbox.add((to) => outgoing(to, this.codec, value, each?.[index]), resolve, resolve));
+          items.push(
+            outbox.add(
+              (to) => outgoing(outbox.engine, to, this.codec, value, each?.[index]),
+              resolve,
+              resolve,
+            ),
+          );
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
           resolve(error);

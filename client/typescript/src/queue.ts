@@ -4,13 +4,14 @@ import { type Codec, decode, json } from './codec';
 import { Consumer, type ConsumerOptions } from './consumer';
 import type { Engine } from './engine';
 import { messageChecks, outgoing } from './message';
+import type { Handler } from './middleware';
 import { Packer } from './packer';
 import { Producer, type ProducerOptions, Publisher, type PublishOptions } from './producer';
 import { newQueue, type QueueSettings } from './settings';
 import type { SharedProducers } from './shared-producers';
 import { type Stats, Subscription } from './subscription';
 import type { CallOptions } from './waiting';
-import { type Handler, Worker, type WorkerOptions } from './worker';
+import { Worker, type WorkerOptions } from './worker';
 
 export interface RequestOptions<R> extends Omit<PublishOptions, 'ttl'> {
   /** Milliseconds to wait for the reply, and the request's time to live. Default: 30 seconds. */
@@ -98,7 +99,14 @@ export class Queue<T = unknown> extends Publisher<T> {
   /** Publishes a message and waits for its reply. After a `TimeoutError` it may have been handled. */
   async request<R = unknown>(value: T, options?: RequestOptions<R>): Promise<R> {
     const packer = new Packer();
-    const { timeout_ms = 30_000, ...message } = outgoing(packer, this.codec, value, options, requestOptions);
+    const { timeout_ms = 30_000, ...message } = outgoing(
+      this.#engine,
+      packer,
+      this.codec,
+      value,
+      options,
+      requestOptions,
+    );
     const args = { queue: this.name, content_type: this.codec.contentType, message, timeout_ms };
     const { data } = await this.#engine.call('request', args, packer.data, options?.signal);
     return decode(json(options?.validate), data, 'the reply');

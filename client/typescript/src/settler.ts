@@ -1,5 +1,5 @@
 import type { Engine } from './engine';
-import { closed, type Failure, toError } from './failure';
+import { closed, type Failure, ignore, reasonOf, toError } from './failure';
 
 export type Lease = [position: string, token: string];
 
@@ -11,6 +11,8 @@ interface Item {
 
 /** Sends a consumer's settles. Each call in flight holds a lease, so the prefetch bounds the calls. */
 export class Settler {
+  /** The last message known to have caused an exception. */
+  suspect: [Lease, error: unknown] | undefined;
   #isClosed = false;
   /** The acknowledgements of this tick, by token. */
   #acks = new Map<string, Item>();
@@ -53,6 +55,12 @@ export class Settler {
   }
 
   async close(): Promise<void> {
+    if (this.suspect) {
+      // Releasing it would count nothing, so it could crash its consumers for ever. If it has been settled
+      // since, this has no effect.
+      const [lease, error] = this.suspect;
+      this.settle(lease, { retry: { reason: reasonOf(error) } }).catch(ignore);
+    }
     this.#isClosed = true;
     this.flush();
     await Promise.all(this.#calls);

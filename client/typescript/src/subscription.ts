@@ -2,6 +2,7 @@ import { admin, type Admin } from './admin';
 import * as check from './check';
 import type { Engine } from './engine';
 import { Packer } from './packer';
+import { printable } from './printable';
 import { newSubscription, start as checkStart, type Start, type SubscriptionSettings } from './settings';
 import type { CallOptions } from './waiting';
 
@@ -92,6 +93,6 @@ export class Subscription {
   async stats(options?: CallOptions): Promise<Stats> {
     const reply = await this.#admin<StatsReply>('stats', options);
     const { first_position: first, last_position: last, oldest_age_ms: oldestAge, ...counts } = reply;
-    return { ...counts, firstPosition: BigInt(first), lastPosition: BigInt(last), oldestAge };
+    return printable({ ...counts, firstPosition: BigInt(first), lastPosition: BigInt(last), oldestAge });
   }
 }

@@ -5,6 +5,7 @@ import { QuorateError } from './errors';
 import { closed } from './failure';
 import { Message, messageChecks, type MessageOptions, outgoing } from './message';
 import { Packer } from './packer';
+import { printable } from './printable';
 import type { Queue } from './queue';
 import type { Receipt } from './receipt';
 import type { CallOptions } from './waiting';
@@ -55,7 +56,8 @@ export class Transaction {
   readonly #engine: Engine;
   readonly #steps: object[] = [];
   readonly #packer = new Packer();
-  #state: 'open' | 'sent' | 'committed' = 'open';
+  #state: 'open' | 'sent' | 'committed' | 'abandoned' = 'open';
+  #wasUsed = false;
 
   /** @internal */
   constructor(engine: Engine) {
@@ -74,7 +76,7 @@ export class Transaction {
 
   publish<T, V extends T>(queue: Queue<T>, value: V, options?: MessageOptions): this {
     const name = this.#name(queue);
-    const message = outgoing(this.#packer, queue.codec, value, options);
+    const message = outgoing(this.#engine, this.#packer, queue.codec, value, options);
     return this.#add({ publish: { queue: name, content_type: queue.codec.contentType, message } });
   }
 
@@ -82,7 +84,7 @@ export class Transaction {
   route<T>(value: T, options: RouteOptions<T>): this {
     check.nonEmpty(options?.subject, 'subject');
     const codec = options.codec ?? json();
-    const message = outgoing(this.#packer, codec, value, options, routeOptions);
+    const message = outgoing(this.#engine, this.#packer, codec, value, options, routeOptions);
     return this.#add({ publish: { queue: '', content_type: codec.contentType, message } });
   }
 
@@ -144,6 +146,7 @@ export class Transaction {
 
   /** Applies the steps at most once. It can be called again only after a `retryable` error. */
   async commit(options?: CallOptions): Promise<Committed> {
+    this.#wasUsed = true;
     const signal = check.signalOf(options);
     signal?.throwIfAborted();
     this.#checkOpen();
@@ -156,12 +159,23 @@ export class Transaction {
         signal,
       );
       this.#state = 'committed';
-      const published = value.published.map((it) => ({ ...it, position: BigInt(it.position) }));
-      return { published, versions: value.versions.map(BigInt) };
+      const published = value.published.map((it) => printable({ ...it, position: BigInt(it.position) }));
+      return printable({ published, versions: value.versions.map(BigInt) });
     } catch (error) {
       if (error instanceof QuorateError && error.retryable && !signal?.aborted) this.#state = 'open';
       throw error;
     }
+  }
+
+  /** Drops the steps. A handler calls it on a `job.transaction()` that it neither returns nor commits. */
+  abandon(): void {
+    this.#wasUsed = true;
+    if (this.#state === 'open') this.#state = 'abandoned';
+  }
+
+  /** @internal Whether it has steps that nobody tried to commit or chose to drop. */
+  get isPending(): boolean {
+    return !this.#wasUsed && this.#steps.length > 0;
   }
 
   /** @internal What is left for a worker to do. */

@@ -3,18 +3,13 @@ import type { Codec } from './codec';
 import { consumerChecks, type ConsumerOptions } from './consumer';
 import type { Engine } from './engine';
 import { ClosedError, NoLeaderError, QuorateError } from './errors';
-import { describe, ignore } from './failure';
+import { ignore, reasonOf } from './failure';
 import { Job } from './job';
 import type { Incoming } from './message';
-import { Park, Retry, settlement, Snooze } from './outcome';
+import { checkMiddleware, type Handler, type Middleware, wrap } from './middleware';
+import { isOutcome, Park, Retry, settlement } from './outcome';
 import { Transaction } from './transaction';
 import { abortable, type CallOptions, onAbort } from './waiting';
-
-/** Returning nothing acknowledges the message. */
-export type HandlerResult = void | Retry | Park | Snooze | Transaction;
-
-/** An exception retries the message. A `Retry`, `Park` or `Snooze` may also be thrown. */
-export type Handler<T = unknown> = (job: Job<T>) => HandlerResult | PromiseLike<HandlerResult>;
 
 export interface WorkerOptions extends ConsumerOptions {
   /** The most handlers at once. Default 16. Ordering may allow fewer. */
@@ -27,6 +22,8 @@ export interface WorkerOptions extends ConsumerOptions {
   timeout?: number;
   /** The most handlers started per second. */
   rateLimit?: number;
+  /** Functions that wrap the handler. The first is the outermost. */
+  middleware?: readonly Middleware[];
   /** Stops the worker, as `stop` does. */
   signal?: AbortSignal | undefined;
 }
@@ -44,6 +41,7 @@ const workerOptions = check.shape<WorkerOptions>({
   grace: check.millis,
   timeout: check.millis,
   rateLimit: check.integer(1, 1_000_000),
+  middleware: checkMiddleware,
 });
 
 /** Runs a handler for each message. A native thread extends the leases, even if the event loop is blocked. */
@@ -53,6 +51,7 @@ export class Worker implements AsyncDisposable {
   readonly #engine: Engine;
   readonly #id: number;
   readonly #handler: Handler;
+  readonly #source: [queue: string, subscription: string];
   readonly #running = new Map<number, Job>();
 
   /** @internal */
@@ -68,7 +67,8 @@ export class Worker implements AsyncDisposable {
     engine.workers.checkOpen();
     this.#engine = engine;
     this.#id = args.id;
-    this.#handler = handler;
+    this.#handler = options?.middleware?.reduceRight(wrap, handler) ?? handler;
+    this.#source = [queue, options?.subscription || 'default'];
     this.done = options?.signal?.aborted ? Promise.resolve() : this.#run(args, codec, options?.signal);
   }
 
@@ -110,8 +110,10 @@ export class Worker implements AsyncDisposable {
         for (const warning of value.warnings) engine.warn(warning);
         for (const number of value.cancelled) this.#cancel(number);
         for (const [number, fields] of value.jobs) {
+          const job = new Job(fields, data, codec, engine, [id, number]);
+          const handle = () => this.#handle(number, job);
           // It fails only if the client was closed by force.
-          this.#handle(number, new Job(fields, data, codec, engine, [id, number])).catch(ignore);
+          (engine.tracing?.consume(...this.#source, job, handle) ?? handle()).catch(ignore);
         }
       }
     } catch (error) {
@@ -124,20 +126,26 @@ export class Worker implements AsyncDisposable {
     this.#running.delete(number);
   }
 
-  async #handle(number: number, job: Job): Promise<void> {
+  /** Returns the reason if the message failed. */
+  async #handle(number: number, job: Job): Promise<string | undefined> {
     const handler = this.#handler;
     const finish = (finished: object, data?: Buffer) =>
       this.#engine.callNow('worker.finish', [this.#id, number, finished], data);
     this.#running.set(number, job);
     try {
       const result: unknown = this.#parkUndecodable(job) ?? (await handler(job));
+      if (!this.#running.has(number)) return reasonOf(job.signal.reason);
       // Acknowledging after `return error` or `return Retry` would lose the message.
       if (result instanceof Error) throw result;
       if (typeof result === 'function') check.expected("a handler's result", 'an instance, not a class');
+      const how = settlement(result);
+      if (!how) job.checkNothingForgotten(result);
       if (result instanceof Transaction) finish(...result.handOver(this.#engine));
-      else finish({ settle: settlement(result) ?? 'ack' });
+      else finish({ settle: how ?? 'ack' });
+      return reasonOfOutcome(result);
     } catch (thrown) {
       if (this.#running.has(number)) finish(this.#afterException(job, thrown));
+      return isOutcome(thrown) ? reasonOfOutcome(thrown) : reasonOf(thrown);
     } finally {
       this.#running.delete(number);
     }
@@ -148,17 +156,22 @@ export class Worker implements AsyncDisposable {
       void job.value;
       return undefined;
     } catch (error) {
-      this.#engine.warn(`${describe(error)}; parking it`);
-      return new Park(describe(error));
+      const reason = reasonOf(error);
+      this.#engine.warn(`${reason}; parking message ${job.position}`);
+      return new Park(reason);
     }
   }
 
   #afterException(job: Job, thrown: unknown): object {
-    if ([Retry, Park, Snooze].some((type) => thrown instanceof type)) return { settle: settlement(thrown) };
-    const reason = describe(thrown);
+    if (isOutcome(thrown)) return { settle: settlement(thrown) };
+    const reason = reasonOf(thrown);
     const isConflict = thrown instanceof QuorateError && thrown.unmet?.kind === 'requirement';
     if (isConflict || thrown instanceof NoLeaderError) return { again: reason };
     this.#engine.warn(`the handler failed; retrying message ${job.position}: ${reason}`, thrown);
     return { settle: settlement(new Retry({ reason })) };
   }
+}
+
+function reasonOfOutcome(result: unknown): string | undefined {
+  return result instanceof Retry || result instanceof Park ? (result.reason ?? '') : undefined;
 }

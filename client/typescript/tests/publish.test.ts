@@ -46,7 +46,16 @@ test('metadata arrives, and an id deduplicates', async (t) => {
 
 test('bad input fails alone', async (t) => {
   const { queue } = await setUp<unknown>(t);
-  const values = [undefined, NaN, { a: [Infinity] }, 1n, '\ud800', { '\udc00': 1 }, new Map(), () => 1];
+  const values = [
+    undefined,
+    NaN,
+    { a: [Infinity] },
+    [undefined],
+    '\ud800',
+    { '\udc00': 1 },
+    new Map(),
+    () => 1,
+  ];
   const options = [
     { dealy: 1 },
     { delay: NaN },

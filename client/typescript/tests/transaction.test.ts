@@ -73,7 +73,9 @@ test('the KV reads, waits and deletes', async (t) => {
   ]);
   assert.deepEqual([created?.value, created?.version], ['plain', version]);
   assert.ok(created!.expiresAt! > new Date());
-  await assert.rejects(kv.get('kv'), DecodeError);
+  const [odd, listed] = [await kv.get('kv'), await kv.list('kv').next()];
+  assert.deepEqual([odd?.version, listed.value.key], [version, 'kv']);
+  assert.throws(() => odd?.value, DecodeError);
   assert.deepEqual([...(await kv.getMany(['absent', 'kv'], { codec: bytes })).keys()], ['kv']);
   const [deleted] = await Promise.all([kv.wait('kv', { version }), kv.delete('kv')]);
   assert.equal(deleted, undefined);

@@ -20,6 +20,9 @@ test("a handler's result settles its message", async (t) => {
   const { client, queue, warnings } = await setUp<string>(t, { subscription: { backoff: [1, 1] } });
   const first: Record<string, () => unknown> = {
     ack: () => undefined,
+    record: () => ({ kind: 'park', name: 'Hyde' }),
+    number: () => 7,
+    copy: () => ({ ...new Park('no') }),
     retry: () => new Retry({ after: 1, reason: 'busy' }),
     snooze: () => new Snooze(1),
     park: () => new Park('no'),
@@ -37,9 +40,12 @@ test("a handler's result settles its message", async (t) => {
   queue.worker(({ value, attempt }) => {
     if ((attempts[value] ??= []).push(attempt) === 1) return first[value]!() as never;
   });
-  await untilStats(queue, { acknowledged: 9, parked: 3 });
+  await untilStats(queue, { acknowledged: 11, parked: 4 });
   assert.deepEqual(attempts, {
     ack: [1],
+    record: [1],
+    number: [1],
+    copy: [1],
     retry: [1, 2],
     snooze: [1, 1],
     park: [1],
