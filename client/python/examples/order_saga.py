@@ -9,8 +9,12 @@ Run it beside `quorate dev`. It prints:
 """
 
 from dataclasses import dataclass
+from datetime import timedelta
 
 from quorate import Client, Job, Transaction
+
+# The KV holds a limited number of keys, so one for each order must expire.
+KEEP = timedelta(days=7)
 
 
 @dataclass
@@ -29,12 +33,14 @@ cancels = client.queue("saga-cancel", Order)
 def step(job: Job[Order], status: str) -> Transaction:
     """Sets the status. If somebody changes it meanwhile, the handler runs again."""
     key = f"order/{job.value.id}"
-    return job.transaction().require_unchanged(key, client.kv.get(key)).put(key, status)
+    return job.transaction().require_unchanged(key, client.kv.get(key)).put(key, status, ttl=KEEP)
 
 
 @reserves.worker()
 def reserve(job: Job[Order]) -> Transaction:
-    return step(job, "reserved").put(f"reserved/{job.value.id}", "1 book").publish(charges, job.value)
+    return (
+        step(job, "reserved").put(f"reserved/{job.value.id}", "1 book", ttl=KEEP).publish(charges, job.value)
+    )
 
 
 @charges.worker()
@@ -57,7 +63,7 @@ def cancel(job: Job[Order]) -> Transaction:
 def place(order: Order) -> str:
     """Returns the final status."""
     key = f"order/{order.id}"
-    (version,) = client.transaction().put(key, "placed").publish(reserves, order).commit().versions
+    (version,) = client.transaction().put(key, "placed", ttl=KEEP).publish(reserves, order).commit().versions
     while entry := client.kv.wait(key, version):
         if (status := entry.json(str)) in ("shipped", "cancelled"):
             return status

@@ -5,9 +5,12 @@ import signal
 from contextlib import contextmanager
 
 import pytest
-from support import PATIENCE
+from support import PATIENCE, ROOT
 
 from quorate.testing import Cluster
+
+# Its default is the working directory.
+os.environ.setdefault("HYPOTHESIS_STORAGE_DIRECTORY", str(ROOT / "target/python/hypothesis"))
 
 # Tests talk only to their own clusters.
 for name in ("ENDPOINT", "CA_CERT", "CLIENT_CERT", "CLIENT_KEY", "TOKEN_FILE", "CONTEXT", "NAMESPACE"):

@@ -15,7 +15,9 @@ def run(cluster, folder, *pytest_arguments):
     assert len(SNIPPETS) == PAGE.count("```python") > 0
     for code, printed in SNIPPETS:
         (folder / "snippet.py").write_text(code)
-        if code.startswith("def test_"):
+        if code.startswith("# "):  # a named file of a framework's project
+            compile(code, "snippet.py", "exec")
+        elif code.startswith("def test_"):
             report = output_of(cluster, "-m", "pytest", *pytest_arguments, "snippet.py", cwd=folder)
             assert "1 passed" in report, report
         else:

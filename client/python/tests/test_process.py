@@ -69,20 +69,18 @@ def test_ctrl_c_ends_every_blocking_call(settings, queue, quorate_cluster):
             assert child.communicate("\n", PATIENCE)[0].split() == ["interrupted"] * 18
 
 
-def test_a_forked_child_gets_advice_and_leaves_its_parent_alone(settings, queue):
+def test_a_forked_child_connects_anew_and_leaves_its_parent_alone(settings, queue):
     code = """
         with client, queue.consumer() as consumer, queue.producer() as producer:
             queue.publish("before")
             delivery = next(consumer)
             if os.fork() == 0:
-                for call in [queue.stats, consumer.receive, delivery.ack_nowait, queue.worker()(print).run,
-                             lambda: queue.publish(1), lambda: producer.send(1)]:
+                for call in [consumer.receive, delivery.ack_nowait, lambda: producer.send(1)]:
                     try:
                         call()
                     except quorate.errors.ForkedError as error:
-                        print("create a client in the child" in str(error))
-                with quorate.Client(**settings) as own:
-                    own.queue("q").publish("child")
+                        print("in the child" in str(error))
+                queue.publish("child")
                 raise SystemExit
             print(os.wait()[1])
             delivery.ack()
@@ -90,13 +88,63 @@ def test_a_forked_child_gets_advice_and_leaves_its_parent_alone(settings, queue)
             print(next(consumer).value, next(consumer).value)
     """
     with program(settings, code) as child:
-        assert child.communicate(timeout=PATIENCE)[0].split() == ["True"] * 6 + ["0", "child", "parent"]
+        assert child.communicate(timeout=PATIENCE)[0].split() == ["True"] * 3 + ["0", "child", "parent"]
 
 
-def test_an_open_client_lets_the_process_exit(settings, queue):
+def test_an_inherited_worker_and_asyncio_client_work_in_the_child(settings, queue):
     code = """
-        queue.worker()(lambda job: job.reply(1)).start()
-        queue.request(1)
+        worker, other = queue.worker()(lambda job: job.reply(2)), quorate.aio.Client(**settings)
+        with worker:
+            pass
+        if os.fork() == 0:
+            with worker:
+                print(asyncio.run(other.queue("q").request(1)))
+        else:
+            print(os.wait()[1])
     """
     with program(settings, code) as child:
+        assert child.communicate(timeout=PATIENCE)[0].split() == ["2", "0"]
+
+
+def test_exit_waits_for_the_handlers_of_a_started_worker(settings, queue):
+    code = """
+        import threading
+        started = threading.Event()
+        queue.worker()(lambda job: started.set() or time.sleep(0.2)).start()
+        started.wait()
+    """
+    queue.publish(1)
+    with program(settings, code) as child:
         assert child.wait(PATIENCE) == 0
+    assert queue.stats().acknowledged == 1
+
+
+def test_the_program_s_own_signal_handler_runs_too_and_exits_after_the_job(settings, queue):
+    code = """
+        signal.signal(signal.SIGTERM, lambda *_: print("told") or exit(3))
+        queue.worker()(lambda job: os.kill(os.getpid(), signal.SIGTERM) or time.sleep(0.3)).run()
+    """
+    queue.publish(1)
+    with program(settings, code) as child:
+        assert (child.communicate(timeout=PATIENCE)[0], child.returncode) == ("told\n", 3)
+    assert queue.stats().acknowledged == 1
+
+
+def test_under_gevent_calls_and_workers_let_other_greenlets_run(settings, queue):
+    code = """
+        import gevent.monkey
+        if os.fork():  # as gunicorn --preload does: import, fork, then patch
+            raise SystemExit(os.wait()[1])
+        gevent.monkey.patch_all()
+        with queue.worker()(lambda job: time.sleep(0.01) or job.reply(job.value)), queue.worker()(
+            lambda job: job.reply(job.value)
+        ):
+            calls = gevent.joinall([gevent.spawn(queue.request, number) for number in range(40)])
+            print(sum(call.get() for call in calls), asyncio._get_running_loop())
+        try:
+            queue.worker()(asyncio.sleep).start()
+        except quorate.errors.ConfigError as error:
+            print("gevent" in str(error))
+    """
+    with program(settings, code) as child:
+        assert child.communicate(timeout=PATIENCE)[0].split() == ["780", "None", "True"]

@@ -101,3 +101,14 @@ def test_json_of_any_label_is_read_and_a_json_string_is_text(client, queue):
     for reader in (queue, client.queue("q", str)):
         with reader.consumer() as consumer:
             assert [delivery.value for delivery in take(consumer, 2)] == ["a", "b"]
+
+
+def test_the_content_type_of_curl_is_unspecified(client, queue):
+    class Form:
+        content_type = "application/x-www-form-urlencoded"
+        encode = decode = bytes
+
+    client.queue("q", Form()).publish(b"[7]")
+    for kind, value in [(list[int], [7]), (str, "[7]"), (bytes, b"[7]")]:
+        with client.queue("q", kind).consumer() as consumer:
+            assert next(consumer).value == value

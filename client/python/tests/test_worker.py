@@ -15,13 +15,14 @@ class Order:
 
 
 @pytest.mark.parametrize("style", ["plain", "async", "wrapped"])
-def test_what_a_handler_returns_settles_its_message(queue, caplog, style):
+@pytest.mark.parametrize("raises", [False, True])
+def test_what_a_handler_returns_settles_its_message(queue, caplog, style, raises):
     outcomes = [
         Snooze(0.001),
         Retry(),
         OSError("\ud800"),
         asyncio.CancelledError(),
-        0,
+        SystemExit(2),
         Retry(-1),
         Park("no"),
         None,
@@ -30,7 +31,8 @@ def test_what_a_handler_returns_settles_its_message(queue, caplog, style):
 
     def plain(job):
         attempts.append(job.attempt)
-        if isinstance(outcome := outcomes.pop(0), BaseException):
+        outcome = outcomes.pop(0)
+        if outcome and (raises or not isinstance(outcome, Retry | Park | Snooze)):
             raise outcome
         return outcome
 
@@ -43,7 +45,7 @@ def test_what_a_handler_returns_settles_its_message(queue, caplog, style):
         queue.publish(2)
         until(lambda: queue.stats().acknowledged == 1)
     assert attempts == [1, 1, 2, 3, 4, 5, 6, 1]
-    assert all(text in caplog.text for text in ("OSError", "a handler must return", "after must be"))
+    assert all(text in caplog.text for text in ("OSError", "SystemExit", "after must be"))
 
 
 @pytest.mark.parametrize("hint", [Job[Order], "Job[Order]"])

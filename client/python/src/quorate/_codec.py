@@ -1,15 +1,14 @@
 """Converts values to bytes and back, by their type."""
 
-import functools
-import json
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
-import msgspec
-
+from ._json import BINARY as BINARY
+from ._json import UNSUPPORTED, Json, json_for
 from .errors import ConfigError, DecodeError, EncodeError
 
 T = TypeVar("T")
-BINARY = (bytes, bytearray, memoryview)
+# The second is what `curl -d` sends by default.
+UNSPECIFIED = ("", "application/x-www-form-urlencoded")
 
 
 @runtime_checkable
@@ -43,54 +42,13 @@ class Text:
         return body.decode()
 
 
-class Json:
-    content_type = "application/json"
-    # msgspec's own encoder would turn NaN into null.
-    _dump = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
-
-    def __init__(self, kind: Any) -> None:
-        # This visits every nested type. An unsupported one must fail now, and not park each message.
-        msgspec.json.schema(kind, schema_hook=_model_schema)
-        self._kind = kind
-        self.decode = msgspec.json.Decoder(kind, dec_hook=_load_model).decode
-
-    def encode(self, value: Any) -> bytes:
-        if isinstance(value, BINARY):
-            raise TypeError("bytes are not JSON; for a queue of bytes, use client.queue(name, bytes)")
-        body = self._dump(msgspec.to_builtins(value, str_keys=True, enc_hook=_dump_model)).encode()
-        if self._kind is not Any and not (type(value) is self._kind and _is_model(value)):
-            self.decode(body)  # only pydantic checks its own fields
-        return body
-
-
-def _is_model(kind: object) -> bool:
-    return hasattr(kind, "model_validate_json")
-
-
-def _model_schema(kind: type) -> dict[str, Any]:
-    if kind is not object and not _is_model(kind):
-        raise TypeError(f"{kind.__name__} has no JSON form; use a dataclass, a pydantic model or a Codec")
-    return {"type": "object"}
-
-
-def _load_model(kind: Any, value: Any) -> Any:
-    return value if kind is object else kind.model_validate_json(msgspec.json.encode(value))
-
-
-def _dump_model(value: Any) -> Any:
-    if not _is_model(value):
-        raise TypeError(f"{type(value).__name__} has no JSON form")
-    return value.model_dump(mode="json", by_alias=True, round_trip=True)
-
-
 ANY: Codec[Any] = Json(Any)
-_cached_json = functools.lru_cache(maxsize=1024)(Json)
 
 
 def json_codec(kind: Any) -> Codec[Any]:
     try:
-        return ANY if kind is Any else _cached_json(kind)
-    except (TypeError, NameError, AttributeError) as error:
+        return ANY if kind is Any else json_for(kind)
+    except UNSUPPORTED as error:
         raise ConfigError(f"unsupported type {kind!r}: {error}") from error
 
 
@@ -126,7 +84,7 @@ def decode(codec: Codec[T], body: bytes, what: str, content_type: str = "") -> T
 def _reader(codec: Codec[Any], content_type: str) -> Codec[Any]:
     found, own = (name.partition(";")[0].strip().lower() for name in (content_type, codec.content_type))
     is_json = found == Json.content_type or found.endswith("+json")
-    if found == own or (is_json and own == Json.content_type):
+    if found == own or found in UNSPECIFIED or (is_json and own == Json.content_type):
         return codec
     if is_json and isinstance(codec, Text):
         return json_codec(str)  # untyped queues and the Rust client publish strings as JSON

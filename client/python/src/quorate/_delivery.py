@@ -52,7 +52,12 @@ class BaseBatch(Sequence[D]):
         return len(self._deliveries)
 
     def __iter__(self) -> Iterator[D]:
-        return iter(self._deliveries)
+        # An exception in a loop over the batch counts only against the message of that turn.
+        consumer = self._deliveries[0]._source
+        for delivery in self._deliveries:
+            consumer._in_hand = (delivery,)
+            yield delivery
+        consumer._in_hand = self._deliveries
 
     @overload
     def __getitem__(self, index: int) -> D: ...

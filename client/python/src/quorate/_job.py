@@ -2,26 +2,30 @@
 
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, TypeAlias, get_args
 
 from ._codec import ANY, Codec, T, codec_for
-from ._message import Park, Received, Retry, Snooze
+from ._message import Received
+from ._tracing import NO_SPAN
 from ._transaction import BaseTransaction
 from ._wire import seconds
 from .errors import ConfigError
 from .options import Duration
 
-Outcome: TypeAlias = Retry | Park | Snooze | BaseTransaction | None
-Handled: TypeAlias = Outcome | Awaitable[Outcome]
+# Any value acknowledges the message, unless it is an outcome or a transaction.
+Handled: TypeAlias = object
 
 
 class BaseJob(Received[T]):
-    __slots__ = ("_cancelled", "_number")
+    __slots__ = ("_cancelled", "_number", "_span", "_transactions")
 
     def __init__(self, run: object, codec: Codec[T], row: list[Any], data: bytes, number: int) -> None:
         super().__init__(run, codec, row, data)
         self._number, self._cancelled = number, threading.Event()
+        self._span = NO_SPAN
+        self._transactions: list[BaseTransaction] = []
 
     @property
     def cancelled(self) -> bool:
@@ -37,8 +41,41 @@ class BaseJob(Received[T]):
         return {"job": (self._source._id, self._number, self._row[0])}
 
 
+def is_async(function: Any) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
+
+
+def wrap(handler: Callable[[Any], Handled], middleware: Sequence[Any]) -> Callable[[Any], Handled]:
+    """The first middleware is the outermost."""
+    if not isinstance(middleware, Sequence) or not all(map(callable, middleware)):
+        raise ConfigError(f"middleware must be a list of functions, not {middleware!r}")
+    awaits = is_async(handler)
+    for layer in reversed(middleware):
+        # A plain function would end before the async handler starts.
+        if is_async(layer) != awaits:
+            raise ConfigError(
+                f"middleware {layer!r} must be {'async' if awaits else 'plain'}, like its handler"
+            )
+        try:
+            inspect.signature(layer).bind(None, None)
+        except (TypeError, ValueError) as error:
+            raise ConfigError(f"middleware must take the job and the next handler: {error}") from None
+        handler = partial(_through_async if awaits else _through, layer, handler)
+    return handler
+
+
+def _through(layer: Any, inner: Any, job: Any) -> Handled:
+    return layer(job, inner)
+
+
+async def _through_async(layer: Any, inner: Any, job: Any) -> Handled:
+    return await layer(job, inner)
+
+
 def handler_codec(handler: Callable[..., object], codec: Codec[Any]) -> Codec[Any]:
     """The queue's codec; for an untyped queue, that of the handler's annotation `Job[...]`."""
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise ConfigError("a handler must not yield: its body would never run")
     try:
         signature = inspect.signature(handler)
         (name,) = signature.bind(None).arguments

@@ -11,13 +11,13 @@ import os
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 import msgspec
 
-from . import _native
+from . import _gevent, _native
 from ._codec import T
 from ._wire import dump, seconds
 from .errors import ConfigError, ForkedError, _from_wire
@@ -29,6 +29,9 @@ next_id = itertools.count(1).__next__
 # Other calls go on when their caller is interrupted, and end within the client's timeout.
 CANCELLABLE = {"consumer.flush", "kv", "request", "worker.wait"}
 STEPS_PER_TURN = 64
+
+# By process, because a fork may copy a lock that is held.
+_renewing: dict[int, threading.Lock] = {}
 
 
 def block(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -49,7 +52,7 @@ def left(deadline: float | None) -> float | None:
 
 
 def _forked() -> ForkedError:
-    return ForkedError(f"a client cannot be used after fork: {ForkedError.action}")
+    return ForkedError(f"this was opened before a fork: {ForkedError.action}")
 
 
 class Op:
@@ -89,19 +92,31 @@ class Op:
 
 
 class Link:
-    def __init__(self, engine: _native.Engine) -> None:
-        self.engine = engine
-        self.resources: set[Resource] = set()
+    def __init__(self, connect: Callable[[], _native.Engine]) -> None:
+        self._connect = connect
         self.is_closed = False
+        self.on_fork: Callable[[], None] = lambda: None
+        self._reset()
         self._pid = os.getpid()
+
+    def _reset(self) -> None:
+        self.engine = self._connect()
+        self.resources: set[Resource] = set()
 
     def is_forked(self) -> bool:
         return self._pid != os.getpid()
 
-    def check(self) -> None:
-        """Comes before taking a lock, which a thread of the parent may have held at the fork."""
-        if self.is_forked():
-            raise _forked()
+    def renew(self) -> None:
+        """Connects anew on the first use after a fork, which copies the engine but not its thread."""
+        if self._pid == (pid := os.getpid()):
+            return
+        with _renewing.setdefault(pid, threading.Lock()):
+            if self._pid != pid:
+                self._reset()
+                self.on_fork()
+                if self.is_closed:
+                    self.engine.close()
+                self._pid = pid
 
     def post(self, op: str, json: str, data: bytes = b"", inbox: _native.Inbox | None = None) -> Op:
         """Starts a call from any thread. An event loop can wait for it only if it has an inbox."""
@@ -112,6 +127,7 @@ class Link:
             raise _forked() from None
 
     def start(self, op: str, arguments: object, data: bytes | bytearray = b"") -> Op:
+        self.renew()
         return self.post(op, dump(arguments), bytes(data), self._watched_inbox())
 
     async def call(self, name: str, arguments: object, data: bytes | bytearray = b"") -> tuple[Any, bytes]:
@@ -124,13 +140,15 @@ class Link:
         return op.value(), op.data
 
     async def wait(self, op: Op, deadline: float | None = None) -> bool:
+        if op.call and (watcher := _gevent.watcher()):
+            return watcher.wait(op.tag, op.done, lambda: left(deadline))
         return op.done(left(deadline))
 
     async def cooperate(self) -> None:
         """Keeps a loop of calls that never wait from starving other tasks."""
 
     def lock(self) -> AbstractAsyncContextManager[None]:
-        return _ThreadLock(self)
+        return _ThreadLock()
 
     def close(self) -> None:
         self.is_closed = True
@@ -142,14 +160,24 @@ class Link:
         """Leaves the event loop, once all calls have been ended."""
 
     def _watched_inbox(self) -> _native.Inbox | None:
-        return None
+        return watcher.inbox if (watcher := _gevent.watcher()) else None
 
 
 class Resource(ABC):
     """Something that its client closes."""
 
     def __init__(self, link: Link) -> None:
-        self._link, self._id = link, next_id()
+        link.renew()
+        self._own_link, self._id, self._pid = link, next_id(), os.getpid()
+
+    @property
+    def _link(self) -> Link:
+        if self._pid != os.getpid():
+            raise _forked()
+        return self._own_link
+
+    def _is_inherited(self) -> bool:
+        return self._pid != os.getpid()
 
     @abstractmethod
     async def _begin_close(self, cause: BaseException | None) -> None: ...
@@ -159,13 +187,14 @@ class Resource(ABC):
 
 
 class _ThreadLock:
-    def __init__(self, link: Link) -> None:
+    def __init__(self) -> None:
         # Reentrant, so that Ctrl-C just after `acquire` does not lock the main thread out.
-        self._link, self._lock = link, threading.RLock()
+        self._pid, self._lock = os.getpid(), threading.RLock()
 
     async def __aenter__(self) -> None:
         if not self._lock.acquire(blocking=False):
-            self._link.check()
+            if self._pid != os.getpid():  # its holder is a thread of the parent
+                raise _forked()
             self._lock.acquire()
 
     async def __aexit__(self, *_: object) -> None:
@@ -173,8 +202,8 @@ class _ThreadLock:
 
 
 class LoopLink(Link):
-    def __init__(self, engine: _native.Engine) -> None:
-        super().__init__(engine)
+    def _reset(self) -> None:
+        super()._reset()
         self._inbox: _native.Inbox | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiters: dict[int, list[asyncio.Future[None]]] = {}
@@ -217,7 +246,6 @@ class LoopLink(Link):
     def _watched_inbox(self) -> _native.Inbox | None:
         loop = asyncio.get_running_loop()
         if loop is not self._loop and not self._detached:
-            self.check()
             if self._loop:
                 raise ConfigError("the client belongs to another event loop; create a client in each loop")
             inbox = self._inbox = _native.Inbox()

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, Generic
 
+from . import _tracing
 from ._codec import Codec, Raw, T, decode, encode
-from ._wire import convert, millis, seconds, text
+from ._wire import blob, convert, millis, seconds, text
 from .options import Duration, MessageOptions
 
 if TYPE_CHECKING:
@@ -33,6 +34,10 @@ def outgoing(
     if isinstance(value, Message):
         return outgoing(codec, value.value, {**value.options, **options}, data)
     wire = convert(options, MessageOptions, data) if options else {}
+    if context := _tracing.current_headers():
+        headers = wire.setdefault("headers", [])
+        if all(name.lower() != _tracing.TRACEPARENT for name, _ in headers):
+            headers += [(name, blob(name, value, data)) for name, value in context.items()]
     start = len(data)
     data += value if type(value) is bytes and isinstance(codec, Raw) else encode(codec, value)
     wire["body"] = (start, len(data))
@@ -61,7 +66,7 @@ class Received(Generic[T]):
         if self._value is _UNDECODED:
             row = self._row
             start, end = row[5]
-            self._value = decode(self._codec, self._data[start:end], "message " + row[0], row[4])
+            self._value = decode(self._codec, self._data[start:end], "the message", row[4])
         return self._value
 
     @property
@@ -126,8 +131,9 @@ class Received(Generic[T]):
 RELEASE: object = {"release": {}}
 
 
-@dataclass(frozen=True)
-class Retry:
+# Outcomes are returned or raised. They are not frozen, because Python sets attributes of an exception.
+@dataclass(unsafe_hash=True)
+class Retry(Exception):
     """Counts a failed attempt, and delivers the message again after `after` or the backoff."""
 
     after: Duration | None = None
@@ -137,8 +143,8 @@ class Retry:
         return {"retry": {"after_ms": millis("after", self.after), "reason": text("reason", self.reason)}}
 
 
-@dataclass(frozen=True)
-class Park:
+@dataclass(unsafe_hash=True)
+class Park(Exception):
     """Sets the message aside as a dead letter, until it is redriven."""
 
     reason: str = ""
@@ -147,11 +153,14 @@ class Park:
         return {"park": {"reason": text("reason", self.reason)}}
 
 
-@dataclass(frozen=True)
-class Snooze:
+@dataclass(unsafe_hash=True)
+class Snooze(Exception):
     """Delivers the message again after `after`, without counting an attempt."""
 
     after: Duration
+
+    def __post_init__(self) -> None:
+        self.args = (self.after,)  # for pickle
 
     def _wire(self) -> object:
         return {"release": {"after_ms": seconds("after", self.after) * 1000}}

@@ -17,7 +17,7 @@ def is_interrupt(cause: BaseException | None) -> bool:
 
 async def close_all(resources: Iterable[Resource], cause: BaseException | None = None) -> None:
     """Closes them concurrently. Raises the first error, unless that would hide `cause`."""
-    closing = [one for one in resources if one in one._link.resources and not one._link.is_forked()]
+    closing = [one for one in resources if not one._is_inherited() and one in one._link.resources]
     deadline, first = deadline_in(HURRY if is_interrupt(cause) else None), None
     for resource in closing:
         await resource._begin_close(cause)

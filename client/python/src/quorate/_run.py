@@ -4,16 +4,16 @@ import asyncio
 import contextvars
 import inspect
 import threading
-import traceback
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from . import errors
+from . import _gevent, _tracing, errors
 from ._codec import Codec
-from ._job import BaseJob
-from ._link import Link, LoopLink, Resource, log
+from ._failure import describe
+from ._job import BaseJob, is_async
+from ._link import Link, LoopLink, Resource, block, log
 from ._message import RELEASE, Park, Retry, Snooze
 from ._resource import HURRY
 from ._threads import Threads
@@ -24,10 +24,13 @@ from ._wire import dump
 STUCK_MAX = 64
 
 current: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("quorate_run", default=None)
+# The runs of blocking clients that have not ended.
+threaded: "set[Run]" = set()
 
-
-def _reason(error: BaseException) -> str:
-    return "".join(traceback.format_exception_only(error)).strip().encode(errors="replace").decode()
+FORGOTTEN = (
+    "the handler did not use its transaction; add the forgotten `return`, or call commit() or abandon()"
+)
+NO_LOOP = "async handlers cannot run under gevent; use a plain function"
 
 
 def _is_conflict(error: BaseException) -> bool:
@@ -47,10 +50,13 @@ class Run(Resource):
     ) -> None:
         super().__init__(link)
         self._queue, self._codec, self._kind, self._handler = options["queue"], codec, kind, handler
-        self._is_async = inspect.iscoroutinefunction(handler)
+        self._is_async = is_async(handler)
+        is_green = not isinstance(link, LoopLink) and _gevent.watcher() is not None
+        if is_green and self._is_async:
+            raise errors.ConfigError(NO_LOOP)
         self._jobs_max = 2 * options["concurrency"] + STUCK_MAX
         self._jobs: dict[int, BaseJob[Any]] = {}
-        self._tasks: dict[int, asyncio.Task[None]] = {}
+        self._tasks: dict[int, asyncio.Task[Any]] = {}
         self._threads = Threads(f"quorate-{self._queue}")
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_aborted = False
@@ -64,8 +70,10 @@ class Run(Resource):
         if isinstance(link, LoopLink):
             self._server = asyncio.create_task(self._serve(link))
         else:
-            serve = self._serve(LoopLink(link.engine))
-            self._server = threading.Thread(target=asyncio.run, args=[serve], name="quorate", daemon=True)
+            # Greenlets share a thread, so an event loop in one would count as running in all of them.
+            serve = (lambda: block(self._serve(link))) if is_green else self._serve_in_own_loop
+            self._server = threading.Thread(target=serve, name="quorate", daemon=True)
+            threaded.add(self)
             self._server.start()
         link.resources.add(self)
 
@@ -99,8 +107,28 @@ class Run(Resource):
             raise failure
         self.op.value()
 
-    async def _serve(self, link: LoopLink) -> None:
-        self._loop = asyncio.get_running_loop()
+    def _serve_in_own_loop(self) -> None:
+        loop = asyncio.new_event_loop()
+
+        def finish(work: Any) -> None:
+            future = asyncio.ensure_future(work, loop=loop)
+            while not future.done():
+                # These stop a loop from any task, and then still reach the handler that awaits it.
+                with suppress(SystemExit, KeyboardInterrupt):
+                    loop.run_until_complete(future)
+
+        try:
+            finish(self._serve(LoopLink(lambda: self._link.engine)))
+            if tasks := asyncio.all_tasks(loop):
+                for task in tasks:
+                    task.cancel()
+                finish(asyncio.wait(tasks))
+            finish(loop.shutdown_asyncgens())
+        finally:
+            loop.close()
+
+    async def _serve(self, link: Link) -> None:
+        self._loop = asyncio.get_running_loop() if isinstance(link, LoopLink) else None
         current.set(self)
         try:
             while (taken := link.post("worker.take", str(self._id))).ok:
@@ -111,16 +139,18 @@ class Run(Resource):
             self.op.done(None)  # the native worker has just ended
             self.op.value()
         except Exception as error:
-            if not self._is_aborted:
+            if not self._is_aborted and not self._is_inherited():
                 log.error("the worker of %s has failed: %s", self._queue, error)
             self._failure = error
         finally:
-            self.abort()
+            threaded.discard(self)
             self._threads.close()
-            for peer in self.peers:
-                peer.stop()
-            if link is not self._link:
-                link.detach()
+            if not self._is_inherited():  # a fork copies greenlets
+                self.abort()
+                for peer in self.peers:
+                    peer.stop()
+                if link is not self._link:
+                    link.detach()
         if self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=HURRY)
 
@@ -157,56 +187,86 @@ class Run(Resource):
         try:
             _ = job.value
         except errors.DecodeError as error:
-            log.warning("parking a message of %s: %s", self._queue, error)
-            return self._conclude(job, Park(_reason(error)))
+            log.warning("parking message %d of %s: %s", job.position, self._queue, error)
+            return self._conclude(job, Park(describe(error)))
         try:
-            result = None if job.cancelled else self._handler(job)
+            job._span = _tracing.start_span(self.options, job)
+            with job._span.active():
+                result = None if job.cancelled else self._handler(job)
         except BaseException as error:
-            result = error
+            return self._conclude(job, error, raised=True)
         if not inspect.isawaitable(result):
             self._conclude(job, result)
         elif self._is_async:
             self._spawn(job, result)
-        else:  # such as a lambda around an async function
+        elif self._loop:  # such as a lambda around an async function
             self._in_loop(partial(self._spawn, job, result))
+        else:
+            self._conclude(job, errors.ConfigError(NO_LOOP), raised=True)
 
     def _spawn(self, job: BaseJob[Any], work: Any) -> None:
-        def conclude(task: asyncio.Task[None]) -> None:
-            del self._tasks[job._number]
-            result = asyncio.CancelledError() if task.cancelled() else task.exception() or task.result()
-            self._conclude(job, result)
+        async def run() -> tuple[object, bool]:
+            result = work
+            try:
+                with job._span.active():
+                    while inspect.isawaitable(result):  # a returned call must not be acknowledged unrun
+                        result = await result
+            except SystemExit as error:  # it would stop the event loop
+                return error, True
+            return result, False
 
-        task = self._tasks[job._number] = asyncio.ensure_future(work)
+        def conclude(task: asyncio.Task[tuple[object, bool]]) -> None:
+            del self._tasks[job._number]
+            if task.cancelled():
+                if inspect.iscoroutine(work):
+                    work.close()  # it may never have started
+                self._conclude(job, asyncio.CancelledError(), raised=True)
+            elif (error := task.exception()) is not None:
+                self._conclude(job, error, raised=True)
+            else:
+                self._conclude(job, *task.result())
+
+        task = self._tasks[job._number] = asyncio.create_task(run())
         task.add_done_callback(conclude)
         if job.cancelled:
             task.cancel()
 
-    def _conclude(self, job: BaseJob[Any], result: object) -> None:
+    def _conclude(self, job: BaseJob[Any], result: object, raised: bool = False) -> None:
         """Settles a job with what its handler returned or raised."""
         self._jobs.pop(job._number, None)
-        if job.cancelled:
-            return
         try:
-            if result is None:
-                self._finish(job, {"settle": "ack"})
-            elif isinstance(result, Retry | Park | Snooze):
+            if job.cancelled:
+                return
+            if isinstance(result, Retry | Park | Snooze):
                 self._finish(job, {"settle": result._wire()})
-            elif isinstance(result, BaseTransaction) and result._link is self._link:
-                self._finish(job, {"commit": result._unsent()}, bytes(result._data))
-            elif isinstance(result, BaseException):
+            elif raised and isinstance(result, BaseException):
                 self._fail(job, result)
             else:
-                expected = "None, Retry, Park, Snooze or a transaction of its client"
-                raise errors.ConfigError(f"a handler must return {expected}, not {type(result).__name__}")
+                self._acknowledge(job, result)
         except errors.QuorateError as error:
             self._fail(job, error)
+        finally:
+            job._transactions.clear()  # they may refer to the job
+            job._span.end()
+
+    def _acknowledge(self, job: BaseJob[Any], result: object) -> None:
+        if any(one._steps and not one._is_decided and one is not result for one in job._transactions):
+            raise errors.ConfigError(FORGOTTEN)
+        if not isinstance(result, BaseTransaction) or result._is_committed:
+            self._finish(job, {"settle": "ack"})
+        elif result._link is self._link:
+            self._finish(job, {"commit": result._unsent()}, bytes(result._data))
+        else:
+            raise errors.ConfigError("a handler must return a transaction of its own client")
 
     def _fail(self, job: BaseJob[Any], error: BaseException) -> None:
+        reason = describe(error)
         if _is_conflict(error):
-            self._finish(job, {"again": _reason(error)})
+            self._finish(job, {"again": reason})
         else:
             log.error("the handler failed for message %d of %s", job.position, self._queue, exc_info=error)
-            self._finish(job, {"settle": Retry(reason=_reason(error))._wire()})
+            job._span.fail(error, reason)
+            self._finish(job, {"settle": Retry(reason=reason)._wire()})
 
     def _finish(self, job: BaseJob[Any], how: object, data: bytes = b"") -> None:
         op = self._link.post("worker.finish", dump((self._id, job._number, how)), data)

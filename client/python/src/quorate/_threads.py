@@ -1,8 +1,8 @@
 """Threads for plain handlers. Unlike those of `ThreadPoolExecutor`, a stuck one lets the process exit."""
 
+import queue
 import threading
 from collections.abc import Callable
-from queue import SimpleQueue
 
 
 class Threads:
@@ -10,7 +10,8 @@ class Threads:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._work: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        # The class is looked up now, because gevent may replace it after the import.
+        self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._idle = threading.Semaphore(0)
 
     def submit(self, work: Callable[[], None]) -> None:

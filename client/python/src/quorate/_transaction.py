@@ -47,6 +47,8 @@ class BaseTransaction:
         self._data = bytearray()
         self._acked: list[Received[Any]] = []
         self._sent = False
+        self._is_committed = False
+        self._is_decided = False  # a commit was tried, or it was abandoned
 
     def ack(self, message: Received[Any]) -> Self:
         """Acknowledges a delivery. The transaction fails if its lease is lost."""
@@ -109,6 +111,10 @@ class BaseTransaction:
         """Requires the lease of a delivery or job to be valid, without settling it."""
         return self._add(require_held=self._held(message))
 
+    def abandon(self) -> None:
+        """Drops the steps. A handler that leaves a job's transaction unused without this fails."""
+        self._sent = self._is_decided = True
+
     def _publish(self, queue: str, codec: Codec[Any], value: object, options: MessageOptions) -> Self:
         message = outgoing(codec, value, options, self._data)
         return self._add(publish={"queue": queue, "content_type": codec.content_type, "message": message})
@@ -124,16 +130,18 @@ class BaseTransaction:
 
     def _unsent(self) -> list[object]:
         if self._sent:
-            raise ConfigError("the transaction has already been sent; start a new one")
+            raise ConfigError("the transaction has already been sent or abandoned; start a new one")
         return self._steps
 
     async def _commit(self) -> Committed:
         steps, self._sent = self._unsent(), True
+        self._is_decided = True
         try:
             done, _ = await self._link.call("commit", steps, self._data)
         except QuorateError as error:
             self._sent = not error.retryable
             raise
+        self._is_committed = True
         for message in self._acked:
             message._settled = True
         published = [Receipt(it["queue"], int(it["position"]), it["duplicate"]) for it in done["published"]]

@@ -90,12 +90,9 @@ class DecodeError(QuorateError, ValueError):
 
 
 class ForkedError(QuorateError):
-    """The client belongs to the parent process."""
+    """The producer, consumer or message belongs to the parent process."""
 
-    action = (
-        "create a client in the child, for example in Gunicorn's post_fork, Celery's worker_process_init "
-        "or the initializer of a multiprocessing pool"
-    )
+    action = "open producers and consumers in the child; the client itself can be shared"
 
 
 class TimeoutError(QuorateError, builtins.TimeoutError):

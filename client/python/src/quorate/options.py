@@ -1,9 +1,9 @@
 """The keyword arguments of the client's calls. An option that is absent or `None` has its default."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from os import PathLike
-from typing import Literal, TypeAlias, TypedDict
+from typing import Any, Literal, TypeAlias, TypedDict
 
 Duration: TypeAlias = float | timedelta
 """A number means seconds."""
@@ -66,6 +66,8 @@ class WorkerOptions(ConsumerOptions, total=False):
     """A handler that takes longer is cancelled, and its message retried."""
     rate_limit: int | None
     """Handler starts per second."""
+    middleware: Sequence[Callable[[Any, Any], object]] | None
+    """Functions `(job, call_next)` around the handler, outermost first. They are async if it is."""
 
 
 class Filter(TypedDict, total=False):

@@ -23,7 +23,8 @@ class Job(BaseJob[T]):
 
     def transaction(self) -> Transaction:
         """Starts a transaction. If the handler returns it, it commits with the acknowledgement."""
-        return Transaction(self._source._link)
+        self._transactions.append(transaction := Transaction(self._source._link))
+        return transaction
 
     def reply(self, value: object) -> Transaction:
         """Starts a transaction that answers a request, for the handler to return."""

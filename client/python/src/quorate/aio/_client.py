@@ -24,6 +24,13 @@ if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 
+def _connect(settings: str) -> _native.Engine:
+    try:
+        return _native.Engine(settings)
+    except ValueError as error:
+        raise _from_wire(json.loads(str(error))) from None
+
+
 class Client:
     """A client for one event loop. It connects on first use, and follows the leader.
 
@@ -38,10 +45,7 @@ class Client:
         if isinstance(endpoints, str):
             endpoints = [endpoint.strip() for endpoint in endpoints.split(",")]
         settings = dump({"endpoints": endpoints, **convert(options, ClientOptions, bytearray())})
-        try:
-            self._link = self._link_type(_native.Engine(settings))
-        except ValueError as error:
-            raise _from_wire(json.loads(str(error))) from None
+        self._link = self._link_type(lambda: _connect(settings))
         self._shared = SharedProducers(self._link)
 
     @overload
@@ -78,7 +82,8 @@ class Client:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if self._link.is_forked():
+        if self._link.is_forked():  # this process has not used it
+            self._link.is_closed = True
             return
         try:
             # Workers first, because their handlers may still publish.

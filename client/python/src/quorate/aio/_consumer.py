@@ -1,11 +1,12 @@
 """Consumers."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Generic
 
 from .. import errors
 from .._codec import Codec, T
 from .._delivery import BaseBatch, BaseDelivery, D, raise_failures
+from .._failure import describe
 from .._link import Link, Op, deadline_in, log
 from .._message import RELEASE, Park, Retry, Snooze
 from .._resource import Session, close_all
@@ -56,6 +57,7 @@ class Consumer(Session, Generic[T]):
 
     def __init__(self, link: Link, queue: str, codec: Codec[T], options: ConsumerOptions) -> None:
         self._codec = codec
+        self._in_hand: Sequence[BaseDelivery[T]] = ()
         wire = convert(options, ConsumerOptions, bytearray())
         super().__init__(link, "consumer.open", {"queue": queue, **wire})
 
@@ -87,12 +89,14 @@ class Consumer(Session, Generic[T]):
         await close_all([self])
 
     async def _take(self, kind: type[D], most: int, deadline: float | None) -> list[D]:
+        self._in_hand = ()
         await self._link.cooperate()
         while True:
             # Nothing is awaited between taking and returning, so a cancellation loses no message.
             taken = self._link.post("consumer.take", f"[{self._id},{most}]")
             if rows := taken.value():
-                return [kind(self, self._codec, row, taken.data) for row in rows]
+                self._in_hand = deliveries = [kind(self, self._codec, row, taken.data) for row in rows]
+                return deliveries
             readable = self._link.start("consumer.wait", self._id)
             try:
                 if not await self._link.wait(readable, deadline):
@@ -113,7 +117,17 @@ class Consumer(Session, Generic[T]):
         return self._link.start("consumer.close", self._id)
 
     async def _begin_close(self, cause: BaseException | None) -> None:
-        self._start_closing()
+        held, self._in_hand = self._in_hand, ()
+        leases = [delivery._row[:2] for delivery in held if not delivery._settled]
+        try:
+            # Releasing it would let a message that crashes the program come back for ever.
+            if leases and isinstance(cause, Exception):
+                outcome = cause if isinstance(cause, Retry | Park | Snooze) else Retry(reason=describe(cause))
+                await self._link.call("consumer.settle", (self._id, leases, outcome._wire()))
+        except errors.QuorateError as error:
+            log.warning("while closing: %s", error)
+        finally:
+            self._start_closing()
 
     async def _end_close(self, deadline: float | None) -> None:
         if await self._link.wait(closing := self._start_closing(), deadline):

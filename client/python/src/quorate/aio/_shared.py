@@ -28,7 +28,11 @@ class _Shared(Producer[Any]):
 
 class SharedProducers:
     def __init__(self, link: Link) -> None:
-        self._link, self._lock = link, threading.RLock()
+        self._link, link.on_fork = link, self._reset
+        self._reset()
+
+    def _reset(self) -> None:
+        self._lock = threading.RLock()
         self._open: dict[tuple[str, str], _Shared] = {}
 
     async def publish(
@@ -50,7 +54,7 @@ class SharedProducers:
         return results
 
     def _borrow(self, key: tuple[str, str], codec: Codec[Any]) -> _Shared:
-        self._link.check()
+        self._link.renew()
         with self._lock:
             producer = self._open.pop(key, None)
             if producer and not producer.users and producer._opening.done() and not producer._opening.ok:
