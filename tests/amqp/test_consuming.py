@@ -51,6 +51,13 @@ def test_get_does_not_use_up_the_prefetch_of_a_channel(client, queue):
     assert bodies(client.wait(client.consume(queue))) == "b"
 
 
+def test_a_prefetch_per_consumer_lifts_that_of_the_channel(client, queue):
+    client.channel.basic_qos(prefetch_count=1, global_qos=True)
+    inbox = client.wait(client.consume(queue))
+    client.channel.basic_qos(prefetch_count=2)
+    assert bodies(client.wait(inbox, 5)) == "abcde"
+
+
 def test_each_consumer_has_its_own_prefetch(client, queue):
     client.channel.basic_qos(prefetch_count=2)
     assert [bodies(client.wait(client.consume(queue), 2)) for _ in range(2)] == ["ab", "cd"]

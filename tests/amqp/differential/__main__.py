@@ -7,13 +7,13 @@ from .brokers import brokers
 from .search import search
 
 
-def seeds(text: str) -> range:
-    first, _, end = text.partition("..")
-    return range(int(first), int(end) if end else int(first) + 1)
+def seeds(text: str) -> list[int]:
+    parts = (part.partition("..") for part in text.split(","))
+    return [seed for first, _, end in parts for seed in range(int(first), int(end or int(first) + 1))]
 
 
 parser = argparse.ArgumentParser(prog="check.sh differential")
-parser.add_argument("seeds", type=seeds, help="one seed, or a range such as 0..2000, without its end")
+parser.add_argument("seeds", type=seeds, help="such as 7,12,100..200; a range excludes its end")
 parser.add_argument("--no-shrink", action="store_true", help="show the programs as they were generated")
 parser.add_argument("--against-itself", action="store_true", help="compare RabbitMQ with RabbitMQ")
 options = parser.parse_args()

@@ -24,8 +24,8 @@ class Difference(NamedTuple):
     step: Step
     expected: Table
     found: Table
-    # Before the step: what Quorate showed, and the arguments of its queues.
-    before: Table
+    # Before the step: the earlier ones with what Quorate showed, and the arguments of its queues.
+    history: list[tuple[Step, Table]]
     queues: dict[str, Table]
 
 
@@ -35,9 +35,9 @@ def differences(program: Program, expected: Trace, found: Trace) -> list[Differe
     queues: dict[str, Table] = {}
     for at, (step, left, right) in enumerate(zip([*program, END], expected, found, strict=False)):
         suffix = " (quorum)" if concerns_quorum_queue(program, step, left, right) else ""
-        before = found[at - 1] if at else {}
+        history = list(zip(program[:at], found, strict=False))
         for name, kind, parts in kinds(step, left, right):
-            seen.append(Difference(kind + suffix, name, parts, at, step, left, right, before, dict(queues)))
+            seen.append(Difference(kind + suffix, name, parts, at, step, left, right, history, dict(queues)))
             if parts:
                 return seen
         if step.action == "queue" and "reply" not in right:

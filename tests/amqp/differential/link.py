@@ -32,6 +32,11 @@ class Lane:
     unconfirmed: int = 0
     held: list[int] = field(default_factory=list)
     uncommitted: list[int] = field(default_factory=list)
+    # Deliveries up to this tag came from a queue that was deleted since.
+    stale: int = 0
+    # Of the open transaction: whether it publishes, and whether it requeues.
+    publishes: bool = False
+    requeues: bool = False
     consumers: dict[str, Table] = field(default_factory=dict)
 
 

@@ -130,6 +130,9 @@ class Runner:
         self.link.events["deleted"].append(reply.message_count)
         self.queues.pop(queue, None)
         self.counts.clear()
+        for reader in self.link.lanes:
+            if queue_of(reader) == queue:
+                reader.stale = max([reader.stale, *reader.held, *reader.uncommitted])
 
     def delete_exchange(self, lane: Lane, **fields: Any) -> None:
         self.link.call(lane, Exchange.Delete(**fields))
@@ -138,6 +141,7 @@ class Runner:
         self, lane: Lane, exchange: str, key: str, body: str, mandatory: bool = False, **properties: Any
     ) -> None:
         request = Basic.Publish(exchange=exchange, routing_key=key, mandatory=mandatory)
+        lane.publishes = True
         self.link.publish(lane, request, body, delivery_mode=2, **properties)
 
     def get(self, lane: Lane, no_ack: bool = False) -> None:
@@ -181,6 +185,10 @@ class Runner:
             return False
         last = held % len(lane.held)
         settled = slice(0 if options.get("multiple") else last, last + 1)
+        # RabbitMQ applies the settle of a deleted queue's delivery to a delivery of that queue's successor.
+        if lane.held[settled][0] <= lane.stale < lane.held[-1]:
+            return False
+        lane.requeues |= options.get("requeue", False)
         self.link.send(lane, kind(delivery_tag=lane.held[last], **options))
         if lane.name.endswith("/tx"):
             lane.uncommitted += lane.held[settled]
@@ -197,12 +205,20 @@ class Runner:
         lane.is_open = False
 
     def commit(self, lane: Lane) -> None:
+        queue = queue_of(lane)
+        is_quorum = self.queues.get(queue, {}).get("x-queue-type") == "quorum"
+        # In RabbitMQ's quorum queues, the publishes and the requeues of a commit race to the consumers.
+        if is_quorum and lane.publishes and lane.requeues and self.attached(queue):
+            self.rollback(lane)
+            return
         self.link.call(lane, Tx.Commit())
         lane.uncommitted.clear()
+        lane.publishes = lane.requeues = False
 
     def rollback(self, lane: Lane) -> None:
         self.link.call(lane, Tx.Rollback())
         lane.held, lane.uncommitted = sorted(lane.held + lane.uncommitted), []
+        lane.publishes = lane.requeues = False
 
 
 def queue_of(lane: Lane) -> str:

@@ -2,7 +2,7 @@
 
 import multiprocessing
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -114,7 +114,7 @@ def show(result: Result, last: int) -> None:
         before = expected, found
 
 
-def search(ports: Ports, seeds: range, shrinking: bool = True) -> dict[str, list[int]]:
+def search(ports: Ports, seeds: Sequence[int], shrinking: bool = True) -> dict[str, list[int]]:
     """Prints a report, and returns the seeds of each kind of difference that is not deliberate."""
     failed: dict[str, list[int]] = defaultdict(list)
     excused: dict[str, list[int]] = defaultdict(list)
