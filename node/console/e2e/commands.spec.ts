@@ -59,9 +59,18 @@ test('settings mean the same to the CLI and to curl', async ({ page, api, open }
     for (const label of ['Routes', 'Maximum size']) await field(page, label).fill('');
     await field(page, 'Priorities').uncheck();
     await runShown(page, kind);
+    await button(page, 'Edit').nth(1).click();
+    for (const [label, value] of Object.entries({
+      'Rate limit, messages': '100',
+      'Rate period': '1m',
+      'Keep statuses for': '1d',
+    }))
+      await field(page, label).fill(value);
+    await runShown(page, kind);
   }
   expect((await api.get('queues/CLI')).settings).toEqual((await api.get('queues/curl')).settings);
   expect((await api.sub('CLI')).settings).toEqual((await api.sub('curl')).settings);
+  expect((await api.sub('CLI')).options).toEqual({ ...(await api.sub('curl')).options, rate: 100 });
   expect((await api.sub('CLI')).settings).toMatchObject({ lease_ms: 30_000, backoff_first_ms: 2000 });
 });
 
@@ -77,6 +86,12 @@ test('actions on messages, keys and schedules work from a shell', async ({ page,
   await button(page, 'Due now').click();
   await runShown(page);
   await expect.poll(() => api.sub('orders')).toMatchObject({ paused: true, stats: { ready: 4 } });
+
+  await api.publish('orders', { id: AWKWARD, body: '' });
+  await open(`search?text=${encodeURIComponent(AWKWARD)}`);
+  await button(page, 'Cancel message').click();
+  await runShown(page);
+  expect(await api.stats('orders')).toMatchObject({ ready: 4 });
 
   await open('kv');
   await button(page, 'Add key').click();

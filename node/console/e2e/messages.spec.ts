@@ -90,6 +90,7 @@ test('a body of 16 MiB is cut, paged and downloaded exactly', async ({ page, api
   await api.create('big');
   await api.call('POST', 'queues/big/messages', big, { 'Content-Type': 'text/plain' });
   await open('queues/big/messages');
+  await expect(rows(page, 'Messages')).toContainText('xyzabcd…');
   await link(page, '#1').click();
   await expect(dialog(page)).toContainText('first 64 KiB of 16 MiB');
   await button(page, 'Page through it').click();
@@ -129,6 +130,33 @@ test('schedules are created and deleted', async ({ page, api, open }) => {
   await button(row(page, 'nightly'), 'Delete').click();
   await submit(page, 'Delete');
   expect((await api.get('schedules')).schedules).toEqual([]);
+});
+
+test('schedules are edited, paused, resumed and run now', async ({ page, api, open }) => {
+  const message = {
+    body_base64: '/wAB',
+    key: 'k',
+    subject: 'a.b',
+    headers: { n: ['1', '2'] },
+    ttl_ms: 90_000,
+    delay_ms: 1,
+  };
+  const stored = async () => (await api.get('schedules')).schedules[0];
+  await api.create('reports');
+  await api.call('PUT', 'schedules/yearly', { queue: 'reports', cron: '0 3 1 7 *', time_zone: 'Asia/Tokyo', message });
+  await open('schedules');
+  await button(page, 'Pause').click();
+  await submit(page, 'Pause');
+  await expect(row(page, 'yearly')).toContainText('Paused');
+  await button(page, 'Edit').click();
+  await submit(page, 'Save', { 'Cron expression': '0 4 1 7 *' });
+  expect(await stored()).toMatchObject({ cron: '0 4 1 7 *', time_zone: 'Asia/Tokyo', paused: true, message });
+  await button(page, 'Resume').click();
+  await submit(page, 'Resume');
+  expect(await stored()).toMatchObject({ paused: false, next_at: expect.any(String) });
+  await button(page, 'Run now').click();
+  await submit(page, 'Run now');
+  expect((await api.get('queues/reports/messages')).messages).toMatchObject([message]);
 });
 
 test('keys are listed by prefix, edited under their version and deleted', async ({

@@ -125,12 +125,15 @@ test('a queue is created, edited under its revision, purged and deleted', async 
   expect((await api.get('queues')).queues).toEqual([]);
 });
 
-test('parked messages are redriven and discarded by reason, and by key', async ({ page, api, open }) => {
+test('parked messages are redriven and discarded by kind, and by key', async ({ page, api, open }) => {
   await api.create('mail');
   await api.publish('mail', ...Array.from({ length: 5 }, (_, n) => ({ body: `mail ${n}`, key: `to-${n}` })));
-  await api.park('mail', 'timeout', 'timeout', 'bounced', 'spam', 'spam');
+  await api.park('mail', 'order 17: timeout', 'order 18: timeout', 'bounced', 'spam', 'spam');
   await open('queues/mail/parked');
-  const reasons = page.getByRole('table', { name: 'By reason' });
+  const reasons = page.getByRole('table', { name: 'By kind' });
+  await link(reasons, 'order …: timeout').click();
+  await expect(rows(page, 'Messages')).toHaveText([/order 17/, /order 18/]);
+  await link(page, 'All kinds').click();
   await button(row(reasons, 'timeout'), 'Redrive').click();
   await expect(dialog(page)).toContainText('2 messages match');
   expect((await api.stats('mail')).parked).toBe(5);
@@ -146,7 +149,28 @@ test('parked messages are redriven and discarded by reason, and by key', async (
   expect(await api.stats('mail')).toMatchObject({ ready: 3, parked: 1 });
 });
 
-test('a selection by reason covers more than one scan', async ({ page, api, open }) => {
+test('selected parked messages are redriven and discarded', async ({ page, api, open }) => {
+  await api.create('mail');
+  await api.publish('mail', ...Array(5).fill({ body: '' }));
+  await api.park('mail', ...Array(5).fill('bounced'));
+  await open('queues/mail/parked');
+  const selection = page.getByRole('group', { name: 'Selected messages' });
+  for (const position of [2, 4]) await field(page, `Select #${position}`).check();
+  await button(selection, 'Redrive').click();
+  await expect(dialog(page)).toContainText('2 messages match');
+  await submit(page, 'Redrive');
+  await expect(rows(page, 'Messages')).toHaveText([/#1/, /#3/, /#5/]);
+  await expect(selection).toHaveCount(0);
+
+  await field(page, 'Select all on this page').check();
+  await field(page, 'Select #3').uncheck();
+  await button(selection, 'Discard').click();
+  await submit(page, 'Discard');
+  await expect(rows(page, 'Messages')).toHaveText([/#3/]);
+  expect(await api.sub('mail')).toMatchObject({ discarded: 2, stats: { ready: 2, parked: 1 } });
+});
+
+test('a selection by kind covers more than one scan', async ({ page, api, open }) => {
   await api.create('deep');
   await api.publish('deep', { body: 'first' });
   await api.park('deep', 'broken');
@@ -154,10 +178,10 @@ test('a selection by reason covers more than one scan', async ({ page, api, open
     await api.publish('deep', ...Array(1000).fill({ body: '.', delay_ms: 3_600_000 }));
   await api.publish('deep', { body: 'last' });
   await api.park('deep', 'broken');
-  await open('queues/deep/messages?contains=last');
+  await open('queues/deep/messages?contains=last&order=oldest');
   await expect(link(page, '#21002')).toBeVisible();
   await open('queues/deep/parked');
-  await button(rows(page, 'By reason'), 'Redrive').click();
+  await button(rows(page, 'By kind'), 'Redrive').click();
   await expect(dialog(page)).toContainText('2 messages match');
   await submit(page, 'Redrive');
   expect(await api.stats('deep')).toMatchObject({ ready: 2, parked: 0 });

@@ -16,6 +16,7 @@ const SCREENS = {
   'queues/orders/delayed': 'reminder',
   'queues/orders/settings': '64KiB',
   'queues/orders/options': '–',
+  'search?text=order-1042': 'Traceback',
   exchanges: 'amq.topic',
   'publish?queue=orders': 'quorate publish',
   schedules: 'nightly',

@@ -1,6 +1,11 @@
 import { expect } from '@playwright/test';
 import type { Schemas } from '../../src/api/types';
 
+export const STACK = `Traceback (most recent call last):
+  File "/srv/shop/payments.py", line 41, in <module>
+    gateway.charge(order.card, order.total)
+CardError: card declined`;
+
 /** The tests' own client, which sets scenes up and checks what the console did. */
 export class Api {
   constructor(
@@ -63,6 +68,16 @@ export class Api {
     );
   }
 
+  /** Receives the next message and settles it. */
+  async settle(queue: string, how: Record<string, unknown>) {
+    const [held] = await this.receive(queue);
+    await this.call('POST', `queues/${queue}/settle`, [{ lease: held?.lease, ...how }]);
+    return held?.lease;
+  }
+
+  setOptions = (queue: string, options: Schemas['SubscriptionOptions']) =>
+    this.call('PUT', `queues/${queue}/subscriptions/default/options`, options);
+
   /** The queue `orders`, in which the first of three messages of one key has failed. */
   async stuckOrder(key = 'order-1042') {
     await this.create('orders', { order: 'key', max_attempts: 3, on_exhausted: 'park-key', trace_bytes: 65_536 });
@@ -70,6 +85,6 @@ export class Api {
       'orders',
       ...['paid', 'packed', 'shipped'].map((event) => ({ key, json: { event }, headers: { source: 'shop' } })),
     );
-    await this.park('orders', 'card declined');
+    await this.settle('orders', { outcome: 'park', reason: 'card declined', stack: STACK });
   }
 }

@@ -6,6 +6,7 @@ export const exchangePath = (exchange: string) => path`exchanges/${exchange}`;
 export const queuePath = (queue: string) => path`queues/${queue}`;
 export const subPath = ({ queue, sub }: Source) => path`queues/${queue}/subscriptions/${sub}`;
 export const messagePath = (queue: string, position: number | string) => path`queues/${queue}/messages/${position}`;
+export const idPath = (queue: string, id: string) => path`queues/${queue}/ids/${id}`;
 
 export const unlessDefault = (name: string) => (name === 'default' ? undefined : name);
 

@@ -14,9 +14,10 @@ export interface Query<T> {
 export const PAGE_ROWS = 100;
 export const PAGE_MESSAGES = 50;
 export const PREVIEW_BYTES = 160;
+export const FIELDS_BYTES = 16 * 1024;
 export const BODY_PAGE_BYTES = 64 * 1024;
 /** One request scans at most 20,000 messages; this many are made before the user has to ask for more. */
-const SCANS_MAX = 10;
+export const SCANS_MAX = 10;
 
 const query = <T>(call: Call): Query<T> => ({ id: urlOf(call), load: (signal) => send<T>(call, signal) });
 const get = <Name extends keyof Schemas>(call: Call) => query<Schemas[Name]>(call);
@@ -77,15 +78,15 @@ export const trace = (queue: string, position: number) =>
     next: page.next,
   }));
 
-export const search = (source: Source, params: Params, count = PAGE_MESSAGES) =>
+export const search = (source: Source, params: Params, count = PAGE_MESSAGES, bodyBytes = PREVIEW_BYTES) =>
   scan<Schemas['FoundMessages']>(
-    scoped(`${subPath(source)}/messages`, { ...params, count, max_body_bytes: PREVIEW_BYTES }),
+    scoped(`${subPath(source)}/messages`, { ...params, count, max_body_bytes: bodyBytes }),
     (all, page) => ({ messages: [...all.messages, ...page.messages], next: page.next }),
     (all) => all.messages.length >= count,
   );
 
-export const parkedReasons = (source: Source) =>
-  scan<Schemas['ParkedReasons']>(scoped(`${subPath(source)}/parked`), (all, page) => {
+export const parkedKinds = (source: Source) =>
+  scan<Schemas['ParkedReasons']>(scoped(`${subPath(source)}/parked`, { by_kind: true }), (all, page) => {
     const reasons = new Map(all.reasons.map((it) => [it.reason, it]));
     for (const it of page.reasons) {
       const known = reasons.get(it.reason);

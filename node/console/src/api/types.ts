@@ -3,6 +3,7 @@ import type { components } from './schema';
 export type Schemas = components['schemas'];
 
 export type Cluster = Schemas['Cluster'];
+export type Content = Schemas['Content'];
 export type Entry = Schemas['Entry'];
 export type Excerpt = Schemas['Excerpt'];
 export type FoundMessage = Schemas['FoundMessage'];
@@ -18,12 +19,20 @@ export type Problem = Schemas['Problem'];
 export type Progress = Schemas['Progress'];
 export type Queue = Schemas['Queue'];
 export type QueueSettings = Schemas['QueueSettings'];
+export type Schedule = Schemas['Schedule'];
 export type State = Schemas['State'];
 export type Stats = Schemas['Stats'];
 export type Subscription = Schemas['Subscription'];
+export type SubscriptionOptions = Schemas['SubscriptionOptions'];
 export type SubscriptionSettings = Schemas['SubscriptionSettings'];
 export type UnparkRequest = Schemas['UnparkRequest'];
 export type User = Schemas['User'];
+
+/** Progress and result are JSON text, because parsing them would round large numbers. */
+export type Status = Omit<Schemas['MessageStatus'], 'progress' | 'result'> & { progress?: string; result?: string };
+
+/** What a search found in one subscription. */
+export type Matches = Omit<Schemas['SubscriptionMatches'], 'status'> & { status?: Status };
 
 /** Names a subscription. */
 export interface Source {

@@ -115,7 +115,7 @@
   /* Takes the width that the other columns leave. */
   table :global(td.fill) {
     width: 100%;
-    min-width: 200px;
+    min-width: 120px;
     max-width: 0;
     overflow: hidden;
     text-overflow: ellipsis;

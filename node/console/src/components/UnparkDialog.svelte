@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { unpark, unparkAll } from '../api/commands/messages';
+  import { isScan, unpark, unparkAll } from '../api/commands/messages';
   import { t } from '../i18n';
   import { hasKey, keyLabel } from '../lib/keys';
   import { count } from '../lib/units';
@@ -27,8 +27,9 @@
   const scope = $derived.by(() => {
     if (hasKey(selection)) return t('unpark.key', { key: keyLabel(selection) });
     if (selection.from_position) return t('unpark.one', { position: String(selection.from_position) });
-    if (selection.reason === '') return t('unpark.noReason');
-    if (selection.reason) return t('unpark.reason', { reason: selection.reason });
+    if (selection.positions) return t('unpark.selected', { n: selection.positions.length });
+    if (selection.kind === '') return t('unpark.noReason');
+    if (selection.kind) return t('unpark.reason', { reason: selection.kind });
     return t('unpark.all');
   });
 
@@ -54,10 +55,10 @@
         <strong>{t('unpark.dryRun', { n: messages })}</strong>
         {t(isRedrive ? 'unpark.redriveText' : 'unpark.discardText')}
       </p>
-      {#if !isRedrive && (selection.from_position || selection.reason !== undefined)}
+      {#if !isRedrive && (selection.from_position || isScan(selection))}
         <p class="muted">{t('unpark.keyStays')}</p>
       {/if}
-      {#if messages >= RATE_OFFERED_FROM && selection.reason === undefined}
+      {#if messages >= RATE_OFFERED_FROM && !isScan(selection)}
         <Field label={t('unpark.rate')} pattern={count.pattern} bind:value={rate} />
       {/if}
     {/snippet}

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
 import { fromBase64, hexPage, textPage, toBase64, utf8 } from './bytes';
 import { eventParser } from './events';
-import { prettyJson } from './json';
+import { prettyJson, readable, valuesAt } from './json';
 import { commandLine, quote } from './shell';
 import { duration, size } from './units';
 import { isEditable, visible, visibleLines } from './visible';
@@ -13,15 +13,36 @@ describe('JSON', () => {
       ?.map((token) => token.text)
       .join('');
 
-  test('keeps numbers, escapes, duplicate keys and key order', () => {
+  test('keeps numbers, duplicate keys and key order', () => {
     expect(pretty('{"2":9007199254740993,"1":1.10E+400,"1":"\\u0041","e":[{},-0]}')).toBe(
-      '{\n  "2": 9007199254740993,\n  "1": 1.10E+400,\n  "1": "\\u0041",\n  "e": [\n    {},\n    -0\n  ]\n}',
+      '{\n  "2": 9007199254740993,\n  "1": 1.10E+400,\n  "1": "A",\n  "e": [\n    {},\n    -0\n  ]\n}',
     );
   });
 
   test.each(['', '{', '[1,]', '{"a"}', '{1:2}', '01', '1 2', '"\n"', '"\\x"', '[1}', 'nul', '{} x', '\ufeff{}'])(
     'rejects %j',
     (text) => expect(pretty(text)).toBeUndefined(),
+  );
+
+  test('decodes escapes, unless that would hide text or change the value', () => {
+    expect(pretty(String.raw`{"\u044f":"M\u00FCller 2026\/17 \ud83d\ude00"}`)).toBe('{\n  "я": "Müller 2026/17 😀"\n}');
+    const kept = String.raw`"\\u00fc \\/ \" \u0022 \u005c \n \u0000 \u202e \ud83d"`;
+    expect(pretty(kept)).toBe(kept);
+  });
+
+  test('decodes the start of JSON, but no other text', () => {
+    expect(readable(String.raw`{"a":"\u00fc","b":"\u00fc\u00`)).toBe(String.raw`{"a":"ü","b":"ü\u00`);
+    for (const text of [String.raw`C:\u00fc`, String.raw`[INFO] "\u00fc"`]) expect(readable(text)).toBe(text);
+  });
+
+  test('finds values by path, as they are written', () => {
+    const source = '{"e":{},"a":{"n":1234567890123456789},"l":[[],{"x":1.10},"s"],"\\u00fc":null,"n":[1, 2]}';
+    const paths = { 'a.n': '1234567890123456789', 'l.1.x': '1.10', 'l.2': '"s"', ü: 'null', n: '[1, 2]', e: '{}' };
+    expect(valuesAt(source, [...Object.keys(paths), 'x'])).toEqual([...Object.values(paths), undefined]);
+  });
+
+  test.each(['{"n":12', '{"n":12.', '{"n":1e', '{"n":"a', '{"n":[1,'])('finds no value in the cut %j', (text) =>
+    expect(valuesAt(text, ['n'])).toEqual([undefined]),
   );
 
   test('gives up on deep nesting', () => expect(pretty('['.repeat(30_000) + ']'.repeat(30_000))).toBeUndefined());

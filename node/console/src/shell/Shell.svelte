@@ -5,6 +5,7 @@
   import { t } from '../i18n';
   import ExchangeScreen from '../screens/exchanges/ExchangeScreen.svelte';
   import QueueScreen from '../screens/queue/QueueScreen.svelte';
+  import Search from '../screens/search/Search.svelte';
   import { poll } from '../state/poll.svelte';
   import { link, route } from '../state/route.svelte';
   import { session } from '../state/session.svelte';
@@ -46,6 +47,8 @@
         <QueueScreen {name} />
       {:else if name && id === 'exchanges'}
         <ExchangeScreen {name} />
+      {:else if id === 'search'}
+        <Search />
       {:else if screen}
         <screen.view />
       {:else}

@@ -15,6 +15,8 @@
     return /^\P{ASCII}$/u.test(key) ? code.replace('Key', '').toLowerCase() : key;
   }
 
+  const searchIn = (part: string) => document.querySelector<HTMLElement>(`${part} [type=search]`);
+
   function moveRow(step: number) {
     const rows = [...document.querySelectorAll<HTMLElement>('main [data-row]')];
     const at = rows.findIndex((row) => row.contains(document.activeElement));
@@ -26,14 +28,15 @@
     const isTyping = event.target instanceof Element && event.target.matches('input, textarea, select');
     if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector('dialog[open]')) return;
     if (isTyping) {
-      if (event.key === 'Enter' && document.activeElement?.matches('[type=search]')) moveRow(1);
+      if (event.key === 'Enter' && document.activeElement?.matches('main [type=search]')) moveRow(1);
       else return;
     }
     const key = keyOf(event);
     const screen = event.timeStamp < chordUntil ? SCREENS.find((it) => it.letter === key) : undefined;
     chordUntil = key === 'g' ? event.timeStamp + CHORD_MS : 0;
     if (screen) go(link(screen.id));
-    else if (key === '/') document.querySelector<HTMLElement>('main [type=search]')?.focus();
+    else if (key === '/') (searchIn('main') ?? searchIn('header'))?.focus();
+    else if (key === 's') searchIn('header')?.focus();
     else if (key === 'j' || key === 'k') moveRow(key === 'j' ? 1 : -1);
     else if (key === '?') showsHelp = true;
     else if (!isTyping) return;
@@ -46,6 +49,8 @@
 {#if showsHelp}
   <Dialog title={t('keys.title')} onclose={() => (showsHelp = false)}>
     <dl class="facts">
+      <dt><kbd>s</kbd></dt>
+      <dd>{t('search.title')}</dd>
       <dt><kbd>/</kbd></dt>
       <dd>{t('keys.filter')}</dd>
       <dt><kbd>j</kbd> <kbd>k</kbd></dt>

@@ -13,6 +13,7 @@
   import Brand from './Brand.svelte';
   import Preferences from './Preferences.svelte';
   import { SCREENS } from './screens';
+  import SearchBox from './SearchBox.svelte';
 
   let { current, onskip, onhelp }: { current: string; onskip: () => void; onhelp: () => void } = $props();
 
@@ -38,6 +39,7 @@
       <Icon name="menu" size={20} />
     </button>
   </div>
+  <SearchBox />
   <div class={['panel', { open: isOpen }]}>
     <Field
       label={t('common.namespace')}
@@ -121,6 +123,7 @@
   @media (max-width: 820px) {
     header {
       position: relative;
+      gap: 8px;
       height: auto;
       padding: 8px;
       border-right: 0;

@@ -11,3 +11,8 @@ export const queueLink = ({ queue, sub }: { queue: string; sub?: string }, view 
 export const keyLink = (source: Source, keyed: Keyed) => queueLink(source, 'key', keyOf(keyed));
 
 export const exchangeLink = (exchange: string) => link(exchangePath(exchange));
+
+export const searchLink = (text: string) => link('search', { text });
+
+/** The status of an id, which outlives its message. */
+export const statusLink = (source: Source, id: string) => queueLink(source, 'messages', { id, state: 'any' });

@@ -1,8 +1,7 @@
-import { path } from '../../lib/query';
 import { duration } from '../../lib/units';
 import { send } from '../client';
-import { messagePath, queuePath, scoped, subPath, unlessDefault } from '../paths';
-import type { NewMessage, NewSchedule, Schemas, Source, UnparkRequest } from '../types';
+import { idPath, messagePath, queuePath, scoped, subPath, unlessDefault } from '../paths';
+import type { NewMessage, Schemas, Source, UnparkRequest } from '../types';
 import type { Command } from './command';
 
 export const headerPairs = (headers: Schemas['Headers'] | null | undefined): [string, string][] =>
@@ -27,9 +26,12 @@ export function publish(queue: string, message: NewMessage, idempotencyKey: stri
   return { call, cli: { name: 'publish', operands: [queue, message.body ?? ''], options } };
 }
 
+/** The node finds such a selection by a scan, which has no rate and no command line. */
+export const isScan = (json: UnparkRequest): boolean => json.kind !== undefined || json.positions !== undefined;
+
 export function unpark(action: 'redrive' | 'discard', source: Source, json: UnparkRequest): Command {
   const call = { method: 'POST', ...scoped(`${subPath(source)}/parked/${action}`), json };
-  if (json.reason !== undefined || json.key_base64) return { call };
+  if (isScan(json) || json.key_base64) return { call };
   const where = [];
   if (json.key) where.push(`key=${json.key}`);
   if (json.from_position) where.push(`position=${json.from_position}..${json.to_position}`);
@@ -67,21 +69,7 @@ export const cancelDelayed = (queue: string, position: number): Command => ({
   cli: { name: 'delayed cancel', operands: [queue, position] },
 });
 
-export const putSchedule = (name: string, json: NewSchedule): Command => ({
-  call: { method: 'PUT', ...scoped(path`schedules/${name}`), json },
-  cli: {
-    name: 'schedule create',
-    operands: [name, json.queue, json.message.body ?? ''],
-    options: {
-      cron: json.cron,
-      tz: json.time_zone,
-      'skip-missed': json.skip_missed,
-      key: json.message.key ?? undefined,
-    },
-  },
-});
-
-export const deleteSchedule = (name: string): Command => ({
-  call: { method: 'DELETE', ...scoped(path`schedules/${name}`) },
-  cli: { name: 'schedule delete', operands: [name] },
+export const cancelById = (queue: string, id: string): Command => ({
+  call: { method: 'DELETE', ...scoped(idPath(queue, id)) },
+  cli: { name: 'message cancel', operands: [queue, id] },
 });

@@ -1,6 +1,7 @@
 import type { Options } from '../../lib/shell';
+import { duration } from '../../lib/units';
 import { queuePath, scoped, subPath } from '../paths';
-import type { QueueSettings, Source, SubscriptionSettings } from '../types';
+import type { QueueSettings, Source, SubscriptionOptions, SubscriptionSettings } from '../types';
 import type { Command } from './command';
 
 /** With a revision it updates, unless someone else changed the settings first. Without one it creates. */
@@ -22,6 +23,22 @@ export const putSub = (
 ): Command => ({
   call: put(subPath(source), settings, revision),
   cli: { name: revision ? 'sub update' : 'sub create', operands: [source.queue, source.sub], options },
+});
+
+/** The request replaces all options, so the command line names them all. */
+export const putSubOptions = (source: Source, json: SubscriptionOptions): Command => ({
+  call: put(`${subPath(source)}/options`, json),
+  cli: {
+    name: 'sub update',
+    operands: [source.queue, source.sub],
+    options: {
+      rate: json.rate ? `${json.rate}/${duration.write(json.rate_period_ms || 1000)}` : 0,
+      burst: json.burst || undefined,
+      'max-concurrency': json.max_concurrency ?? 0,
+      'limit-per': json.limit_per ?? '',
+      'keep-status': duration.write(json.keep_status_ms ?? 0),
+    },
+  },
 });
 
 export const purgeQueue = (queue: string): Command => ({

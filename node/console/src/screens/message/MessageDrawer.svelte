@@ -1,7 +1,7 @@
 <script lang="ts">
   import { headerPairs } from '../../api/commands/messages';
   import * as reads from '../../api/reads';
-  import type { Source } from '../../api/types';
+  import type { Progress, Source } from '../../api/types';
   import Dialog from '../../components/Dialog.svelte';
   import Loaded from '../../components/Loaded.svelte';
   import Time from '../../components/Time.svelte';
@@ -10,10 +10,10 @@
   import { hasKey, keyLabel } from '../../lib/keys';
   import { duration } from '../../lib/units';
   import { visible } from '../../lib/visible';
-  import { keyLink } from '../../state/links';
+  import { keyLink, searchLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import Body from './Body.svelte';
-  import Progresses from './Progresses.svelte';
+  import InSubscription from './InSubscription.svelte';
   import Trace from './Trace.svelte';
 
   interface Props {
@@ -26,6 +26,7 @@
 
   // Not polled: a message that is acknowledged meanwhile would vanish while the user reads it.
   const found = poll(() => reads.message(source.queue, position), 0);
+  const hasFailed = (it: Progress) => it.state === 'parked' || it.failures.length > 0;
 </script>
 
 <Dialog title={t('message.title', { position })} look="drawer" {onclose}>
@@ -34,14 +35,23 @@
       {const headers = $derived(headerPairs(message.headers))}
       {const facts = $derived([
         ['message.subject', message.subject],
-        ['message.id', message.id],
         ['message.type', message.content_type],
         ['message.priority', message.priority],
         ['setting.ttl_ms', message.ttl_ms && duration.write(message.ttl_ms)],
       ] as const)}
+      {#snippet standings(all: Progress[])}
+        {#each all as progress (progress.subscription)}<InSubscription
+            queue={source.queue}
+            {message}
+            {progress}
+          />{/each}
+      {/snippet}
+      {@render standings(message.subscriptions.filter(hasFailed))}
       <dl class="facts">
         <dt>{t('message.published')}</dt>
         <dd>{dateTime(message.published_at)} <span class="muted">(<Time at={message.published_at} />)</span></dd>
+        {#if message.id}<dt>{t('message.id')}</dt>
+          <dd><a href={searchLink(message.id)}>{visible(message.id)}</a></dd>{/if}
         {#if hasKey(message)}<dt>{t('common.key')}</dt>
           <dd><a href={keyLink(source, message)}>{keyLabel(message)}</a></dd>{/if}
         {#each facts as [label, value] (label)}
@@ -57,7 +67,7 @@
             <dd>{visible(value)}</dd>{/each}
         </dl>
       {/if}
-      <Progresses queue={source.queue} {message} />
+      {@render standings(message.subscriptions.filter((it) => !hasFailed(it)))}
     {/snippet}
   </Loaded>
   {#if found.error?.status === 404}

@@ -5,6 +5,7 @@
   import Field from '../../components/Field.svelte';
   import { t } from '../../i18n';
   import { relative } from '../../i18n/format';
+  import { localInput } from '../../lib/time';
   import { cluster } from '../../state/cluster.svelte';
   import { ask } from '../../state/feedback.svelte';
   import MessageTable from './MessageTable.svelte';
@@ -18,7 +19,7 @@
 
   function move(position: number, due: Date) {
     moving = position;
-    local = new Date(due.getTime() - due.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+    local = localInput(due);
   }
 
   const dueNow = (position: number) =>

@@ -4,6 +4,7 @@
   import { t } from '../../i18n';
   import { hasKey, keyLabel, keyOf } from '../../lib/keys';
   import { askToUnpark } from '../../state/feedback.svelte';
+  import { searchLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import { route } from '../../state/route.svelte';
   import MessageTable from './MessageTable.svelte';
@@ -19,11 +20,12 @@
     <h2>{t('key.history')}: {keyLabel(key)}</h2>
     <p class="muted">{t('key.lead')}</p>
   </div>
-  {#if parked.data?.messages.length}
-    <div class="row">
+  <div class="row">
+    {#if key.key}<a class="button" href={searchLink(key.key)}>{t('key.everywhere')}</a>{/if}
+    {#if parked.data?.messages.length}
       <button class="danger" onclick={() => askToUnpark('discard', source, key)}>{t('key.discard')}</button>
       <button onclick={() => askToUnpark('redrive', source, key)}>{t('key.redrive')}</button>
-    </div>
-  {/if}
+    {/if}
+  </div>
 </div>
 <MessageTable {source} search={{ state: 'any', ...key }} />

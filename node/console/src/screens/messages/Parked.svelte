@@ -2,6 +2,7 @@
   import * as reads from '../../api/reads';
   import type { Source } from '../../api/types';
   import Count from '../../components/Count.svelte';
+  import Filter from '../../components/Filter.svelte';
   import Loaded from '../../components/Loaded.svelte';
   import Table from '../../components/Table.svelte';
   import Time from '../../components/Time.svelte';
@@ -15,10 +16,10 @@
 
   let { source }: { source: Source } = $props();
 
-  // Reasons that contain an id are all different, so there may be thousands.
+  // Reasons that contain a name are of different kinds, so there may be thousands.
   const REASONS_MAX = 20;
-  const groups = poll(() => reads.parkedReasons(source), 5000);
-  const reason = $derived(route.params.reason);
+  const groups = poll(() => reads.parkedKinds(source), 5000);
+  const kind = $derived(route.params.kind);
   const label = (reason: string) => visible(reason) || t('parked.noReason');
 </script>
 
@@ -41,10 +42,10 @@
         id={(it) => it.reason}
       >
         {#snippet cells(group)}
-          <td class="wrap"><a href={linkHere({ reason: group.reason, from: undefined })}>{label(group.reason)}</a></td>
+          <td class="wrap"><a href={linkHere({ kind: group.reason, from: undefined })}>{label(group.reason)}</a></td>
           <Count value={group.messages} />
           <td class="muted"><Time at={group.last_failed_at} /></td>
-          <td class="actions"><UnparkButtons {source} selection={{ reason: group.reason }} /></td>
+          <td class="actions"><UnparkButtons {source} selection={{ kind: group.reason }} /></td>
         {/snippet}
       </Table>
       {#if reasons.length > REASONS_MAX}<p class="muted">
@@ -53,12 +54,15 @@
       {#if next}<p class="muted">{t('parked.partial', { next: String(next) })}</p>{/if}
       {#if with_key > 0}<p class="muted">{t('parked.withKey', { n: with_key })}</p>{/if}
       <div class="row">
-        <h2>{reason === undefined ? t('messages.title') : label(reason)}</h2>
-        {#if reason !== undefined}<a class="button small" href={linkHere({ reason: undefined, from: undefined })}>
+        <h2>{kind === undefined ? t('messages.title') : label(kind)}</h2>
+        {#if kind !== undefined}<a class="button small" href={linkHere({ kind: undefined, from: undefined })}>
             {t('parked.allReasons')}
           </a>{/if}
+        <span class="grow"></span>
+        <Filter param="fields" label={t('messages.fields')} />
       </div>
-      <MessageTable {source} search={{ state: 'parked', reason }}>
+      <MessageTable {source} search={{ state: 'parked', kind }}>
+        {#snippet onSelected(positions)}<UnparkButtons {source} selection={{ positions }} />{/snippet}
         {#snippet actions({ position, with_key })}
           {#if !with_key}<UnparkButtons {source} selection={{ from_position: position, to_position: position }} />{/if}
         {/snippet}

@@ -1,5 +1,5 @@
 import { headerPairs } from '../../api/commands/messages';
-import type { Message, NewMessage } from '../../api/types';
+import type { Content, NewMessage } from '../../api/types';
 import { exactText, toBase64, type Bytes } from '../../lib/bytes';
 import { count, duration } from '../../lib/units';
 import { isEditable } from '../../lib/visible';
@@ -40,7 +40,7 @@ export function bodyFields(bytes: Bytes): Pick<Form, 'body' | 'attached'> {
 }
 
 /** Leaves out the id, with which the copy would be dropped as a duplicate, and the delay. */
-export const formLike = (message: Message, body: Bytes): Form => ({
+export const formLike = (message: Content, body: Bytes): Form => ({
   ...emptyForm(),
   ...bodyFields(body),
   key: message.key ?? '',

@@ -4,7 +4,7 @@
   import { hasKey, keyOf } from '../../lib/keys';
   import { askToUnpark } from '../../state/feedback.svelte';
   import { keyLink, queueLink } from '../../state/links';
-  import { isUnnamedKey } from './obstacles';
+  import { isUnnamedKey, LIMITS } from './obstacles';
   import { askToSwitch } from './pause';
 
   let { source, obstacle, isMain = false }: { source: Source; obstacle: Obstacle; isMain?: boolean } = $props();
@@ -16,7 +16,9 @@
   const linkLook = $derived(['button', !isMain && 'small']);
 </script>
 
-{#if hasKey(obstacle)}
+{#if LIMITS.includes(kind)}
+  <a class={linkLook} href={queueLink(source, 'settings')}>{t('why.limits')}</a>
+{:else if hasKey(obstacle)}
   <a class={linkLook} href={keyLink(source, obstacle)}>{t('key.history')}</a>
 {:else if kind === 'parked' || kind === 'delayed'}
   <a class={linkLook} href={queueLink(source, kind)}>{t('why.show')}</a>

@@ -5,6 +5,7 @@
   import Page from '../../components/Page.svelte';
   import Tabs from '../../components/Tabs.svelte';
   import { t } from '../../i18n';
+  import { duration } from '../../lib/units';
   import { visible } from '../../lib/visible';
   import { queueLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
@@ -28,6 +29,16 @@
 <Page title={visible(name)}>
   {#snippet badges()}
     {#if sub}<span class="badge info">{t('setting.order')}: {t(`choice.${sub.settings.order ?? 'none'}`)}</span>{/if}
+    {#if sub}
+      {const { rate, rate_period_ms, max_concurrency: n, limit_per } = $derived(sub.options)}
+      {const per = $derived(limit_per ? ` ${t('limits.per', { header: limit_per })}` : '')}
+      {#if rate}
+        <span class="badge neutral clip">
+          {t('limits.rate', { rate, period: duration.write(rate_period_ms ?? 0) })}{per}
+        </span>
+      {/if}
+      {#if n}<span class="badge neutral clip">{t('limits.concurrency', { n })}{per}</span>{/if}
+    {/if}
     {#if sub?.paused}<span class="badge warn">{t('trouble.paused')}</span>{/if}
   {/snippet}
   {#snippet actions()}

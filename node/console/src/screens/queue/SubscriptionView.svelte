@@ -5,6 +5,7 @@
   import Tabs from '../../components/Tabs.svelte';
   import { t } from '../../i18n';
   import { queueLink } from '../../state/links';
+  import { route } from '../../state/route.svelte';
   import ConsumerTable from '../consumers/ConsumerTable.svelte';
   import Delayed from '../messages/Delayed.svelte';
   import Follow from '../messages/Follow.svelte';
@@ -31,7 +32,7 @@
       { id: 'consumers', label: t('nav.consumers'), count: stats.consumers },
       { id: 'options', label: t('options.tab') },
       { id: 'settings', label: t('settings.title') },
-    ].map((tab) => ({ ...tab, href: queueLink(source, tab.id) })),
+    ].map((tab) => ({ ...tab, href: queueLink(source, tab.id, { fields: route.params.fields }) })),
   );
 
   const hrefOf = (state: State) =>

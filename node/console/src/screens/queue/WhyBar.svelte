@@ -1,33 +1,20 @@
 <!-- Says why a subscription is not delivering, with the action that cures it. -->
 <script lang="ts">
   import * as reads from '../../api/reads';
-  import type { Obstacle, Source, Stats } from '../../api/types';
+  import type { Source, Stats } from '../../api/types';
   import Icon from '../../components/Icon.svelte';
   import Loaded from '../../components/Loaded.svelte';
   import { t } from '../../i18n';
-  import { age, relative } from '../../i18n/format';
-  import { keyLabel } from '../../lib/keys';
-  import { cluster } from '../../state/cluster.svelte';
+  import { age } from '../../i18n/format';
   import { poll } from '../../state/poll.svelte';
   import Cause from './Cause.svelte';
   import Cure from './Cure.svelte';
-  import { BUSY, isUnnamedKey, ranked } from './obstacles';
+  import { BUSY, isStalled, ranked } from './obstacles';
+  import { sentence } from './sentence';
 
   let { source, stats }: { source: Source; stats: Stats } = $props();
 
   const explanation = poll(() => reads.explain(source));
-
-  function sentence(it: Obstacle): string {
-    if (isUnnamedKey(it)) return t('why.keyAlone', { n: it.count });
-    const until = it.until && relative(it.until, cluster.now);
-    return t(`why.${it.kind}`, {
-      n: it.count,
-      position: String(it.position),
-      key: keyLabel(it),
-      consumer: it.consumer,
-      until,
-    });
-  }
 </script>
 
 <Loaded from={explanation}>
@@ -36,7 +23,9 @@
     {const main = $derived(all[0]?.severity === 'neutral' ? undefined : all[0])}
     {const others = $derived(main ? all.slice(1) : all)}
     <section class={['notice', main?.severity ?? 'good']} aria-label={t('why.title')}>
-      <span class="toned icon"><Icon name={main ? 'alert' : 'check'} size={20} /></span>
+      <span class="toned icon">
+        <Icon name={main ? (main.severity === 'info' ? 'info' : 'alert') : 'check'} size={20} />
+      </span>
       <div class="text">
         <div class="row">
           <div class="grow">
@@ -48,7 +37,7 @@
         {#if main?.kind === 'no_consumer'}
           <p>{t('why.startConsumer', { n: stats.ready })}</p>
         {/if}
-        {#if main && BUSY.includes(main.kind)}
+        {#if main && [...BUSY, 'concurrency_limit'].includes(main.kind) && isStalled(stats)}
           <p>{t('why.stalled', { age: age(stats.oldest_age_ms) })}</p>
         {/if}
         {#if others.length > 0}

@@ -15,9 +15,12 @@
   import { linkHere, route, setParams } from '../../state/route.svelte';
   import CreateQueue from '../settings/CreateQueue.svelte';
 
+  /** The name by which the API sorts, if it can, and the label. */
   const FIGURES = [
     ['ready', 'state.ready'],
     ['leased', 'state.leased'],
+    [undefined, 'state.delayed'],
+    [undefined, 'state.retrying'],
     ['parked', 'state.parked'],
     ['oldest_age_ms', 'stat.oldest'],
     ['published_per_second', 'stat.in'],
@@ -36,8 +39,8 @@
     ...FIGURES.map(([name, label]): Column => ({
       label: t(label),
       numeric: true,
-      sortHref: sortBy(name),
-      sorted: sort === name ? 'descending' : undefined,
+      sortHref: name && sortBy(name),
+      sorted: name && sort === name ? 'descending' : undefined,
     })),
   ]);
 </script>
@@ -65,6 +68,8 @@
           <td class="muted">{t(`choice.${order}`)}</td>
           <Count value={stats.ready} />
           <Count value={stats.leased} />
+          <Count value={stats.delayed} />
+          <Count value={stats.retrying} tone="warn" />
           <Count value={stats.parked} tone="bad" />
           <td class="numeric">{stats.length > 0 ? age(stats.oldest_age_ms) : '–'}</td>
           <Count value={stats.published_per_second} />

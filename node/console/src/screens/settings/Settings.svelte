@@ -1,17 +1,19 @@
 <script lang="ts">
-  import { deleteQueue, deleteSub, purgeQueue, putQueue, putSub } from '../../api/commands/queues';
+  import { deleteQueue, deleteSub, purgeQueue, putQueue, putSub, putSubOptions } from '../../api/commands/queues';
   import type { Queue, Subscription } from '../../api/types';
   import { t } from '../../i18n';
   import { ask } from '../../state/feedback.svelte';
   import { queueLink } from '../../state/links';
   import { go, link } from '../../state/route.svelte';
-  import { DELIVERY, STORAGE } from './fields';
+  import { DELIVERY, LIMITS, STORAGE } from './fields';
   import SettingsCard from './SettingsCard.svelte';
 
   let { queue, sub }: { queue: Queue; sub: Subscription } = $props();
 
   const name = $derived(queue.name);
   const source = $derived({ queue: name, sub: sub.name });
+  // The API has 0 for an option that is not set.
+  const options = $derived(Object.fromEntries(Object.entries(sub.options).filter(([, value]) => value)));
 
   function loss(of: (sub: Subscription) => number): string {
     const n = queue.subscriptions.reduce((sum, it) => sum + of(it), 0);
@@ -62,6 +64,12 @@
     commandFor={(...change) => putSub(source, ...change)}
   />
   <div class="stack">
+    <SettingsCard
+      title={t('limits.title')}
+      fields={LIMITS}
+      current={{ settings: options, revision: 0 }}
+      commandFor={(changed) => putSubOptions(source, changed)}
+    />
     <SettingsCard
       title={t('settings.queue', { name })}
       fields={STORAGE}

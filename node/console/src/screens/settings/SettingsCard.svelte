@@ -74,5 +74,8 @@
     {#if changes.some((it) => it.option === 'retain') && !draft['retain.until_done']}
       <p class="notice warn">{t('settings.drops')}</p>
     {/if}
+    {#if draft.burst && draft.burst === before.burst && draft.rate && changes.some((it) => it.option === 'rate')}
+      <p class="notice warn">{t('limits.burstStays', { burst: draft.burst })}</p>
+    {/if}
   </ActionDialog>
 {/if}

@@ -2,7 +2,7 @@
 
 export interface Setting {
   /** The API field; a dot goes into a nested object. */
-  name: (typeof DELIVERY | typeof STORAGE)[number]['name'];
+  name: (typeof DELIVERY | typeof LIMITS | typeof STORAGE)[number]['name'];
   kind: 'duration' | 'size' | 'count' | 'text' | 'list' | 'flag' | readonly string[];
   /** The command line's option. */
   option: string;
@@ -39,6 +39,15 @@ export const DELIVERY = [
   { name: 'forward.expired', kind: 'text', option: 'forward' },
   { name: 'forward.dropped', kind: 'text', option: 'forward' },
   { name: 'auto_ack', kind: 'flag', option: 'auto-ack' },
+] as const;
+
+export const LIMITS = [
+  { name: 'rate', kind: 'count', option: 'rate' },
+  { name: 'rate_period_ms', kind: 'duration', option: 'rate', fallback: '1s', needs: ['rate'] },
+  { name: 'burst', kind: 'count', option: 'burst', needs: ['rate'] },
+  { name: 'max_concurrency', kind: 'count', option: 'max-concurrency' },
+  { name: 'limit_per', kind: 'text', option: 'limit-per', needs: ['rate', 'max_concurrency'] },
+  { name: 'keep_status_ms', kind: 'duration', option: 'keep-status' },
 ] as const;
 
 export const STORAGE = [

@@ -1,0 +1,87 @@
+<!-- Where one message stands in one subscription, why, and what can be done about it. -->
+<script lang="ts">
+  import type { Snippet } from 'svelte';
+  import { cancelById } from '../../api/commands/messages';
+  import type { Progress, Status } from '../../api/types';
+  import Block from '../../components/Block.svelte';
+  import Time from '../../components/Time.svelte';
+  import { t } from '../../i18n';
+  import { fromBase64, exactText, hexPage } from '../../lib/bytes';
+  import { prettyJson } from '../../lib/json';
+  import { visible } from '../../lib/visible';
+  import { ask } from '../../state/feedback.svelte';
+  import StateBadge from '../messages/StateBadge.svelte';
+  import UnparkButtons from '../messages/UnparkButtons.svelte';
+  import Failures from './Failures.svelte';
+
+  interface Props {
+    queue: string;
+    position: number;
+    id?: string | null;
+    progress: Progress & Partial<Status>;
+    title: string;
+    href?: string;
+    children?: Snippet;
+  }
+  let { queue, position, id, progress, title, href, children }: Props = $props();
+
+  const { state, attempt, consumer, due_at, finished_at } = $derived(progress);
+
+  function report(name: 'progress' | 'result'): string | undefined {
+    const [json, base64] = [progress[name], progress[`${name}_base64`]];
+    if (!base64) return json && (prettyJson(json)?.reduce((all, token) => all + token.text, '') ?? json);
+    const bytes = fromBase64(base64);
+    return exactText(bytes) ?? hexPage(bytes, 0, bytes.length);
+  }
+
+  const cancel = (id: string) =>
+    ask({
+      title: t('status.cancelTitle', { id }),
+      text: t('status.cancelText'),
+      verb: t('delayed.cancel'),
+      command: cancelById(queue, id),
+      danger: true,
+    });
+</script>
+
+<div class="card padded stack" role="group" aria-label={visible(title)}>
+  <div class="row spread">
+    <div class="row">
+      <svelte:element this={href ? 'a' : 'span'} class="strong" {href}>{visible(title)}</svelte:element>
+      <StateBadge {progress} />
+      <span class="muted">
+        {#if attempt > 0 && state !== 'parked'}{t('message.attemptOf', { n: attempt })}{/if}
+        {#if consumer}· {visible(consumer)}{/if}
+        {#if due_at}· {t(state === 'leased' ? 'status.leaseEnds' : 'status.due')} <Time at={due_at} />{/if}
+        {#if finished_at}· <Time at={finished_at} />{/if}
+      </span>
+    </div>
+    <div class="row">
+      {#if state === 'parked' && !progress.with_key}
+        <UnparkButtons
+          source={{ queue, sub: progress.subscription }}
+          selection={{ from_position: position, to_position: position }}
+        />
+      {/if}
+      {#if id && state !== 'done'}<button class="danger" onclick={() => cancel(id)}>{t('delayed.cancel')}</button>{/if}
+    </div>
+  </div>
+  {@render children?.()}
+  <Failures failures={progress.failures} />
+  {#each ['progress', 'result'] as const as name (name)}
+    {const text = $derived(report(name))}
+    {#if text}
+      <div>
+        <p class="muted">{t(`status.${name}`)}</p>
+        <Block label={t(`status.${name}`)} {text} />
+      </div>
+    {/if}
+  {/each}
+</div>
+
+<style>
+  .card {
+    gap: 10px;
+    overflow-wrap: anywhere;
+  }
+</style>
