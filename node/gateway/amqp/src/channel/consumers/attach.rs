@@ -152,7 +152,8 @@ impl Consumers {
     }
 
     pub(crate) fn set_prefetch(&mut self, count: u16, is_global: bool) {
-        *if is_global { &mut self.global_prefetch } else { &mut self.prefetch } = count;
+        // As in RabbitMQ, a prefetch per consumer lifts the channel's.
+        (self.prefetch, self.global_prefetch) = if is_global { (self.prefetch, count) } else { (count, 0) };
         // RabbitMQ applies it to new consumers only. Celery expects that of no other broker.
         if !is_global && self.shared.peer.inner().get("product") == Some(&string("py-amqp")) {
             for source in self.sources.values_mut() {
