@@ -1,4 +1,4 @@
-//! Three jobs at a time in the whole cluster, however many workers there are: each job has one of three keys.
+//! Three jobs at a time in the whole cluster, however many workers there are.
 //!
 //! Run it beside `quorate dev`: `cargo run -p quorate-client --example at_a_time`. It prints:
 //!
@@ -9,11 +9,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_client::{Client, DeliveryOrder, Error, Job, Message, SubscriptionSettings};
+use quorate_client::{Client, Error, Job, QueueSettings, SubscriptionOptions};
 use tokio_util::sync::CancellationToken;
 
 const VIDEOS: u64 = 12;
-const AT_A_TIME: u64 = 3;
+const AT_A_TIME: u32 = 3;
 
 static RUNNING: AtomicU64 = AtomicU64::new(0);
 static MOST: AtomicU64 = AtomicU64::new(0);
@@ -22,12 +22,13 @@ static CUT: AtomicU64 = AtomicU64::new(0);
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    let by_key = SubscriptionSettings { order: DeliveryOrder::Key, ..Default::default() };
-    client.queues().create("videos", by_key).await?;
+    client.queues().create("videos", QueueSettings::default()).await?;
+    let limit = SubscriptionOptions::default().max_concurrency(AT_A_TIME);
+    client.subscriptions("videos").set_options("default", &limit).await?;
     let videos = client.queue::<u64>("videos");
     let producer = videos.producer().open().await?;
     for video in 1..=VIDEOS {
-        producer.publish(Message::new(video).key(format!("slot-{}", video % AT_A_TIME))).await?;
+        producer.publish(video).await?;
     }
     producer.close().await?;
 
@@ -47,7 +48,7 @@ async fn main() -> Result<(), Error> {
     let first = videos.worker().run_until(all.cancelled(), &cut);
     let second = videos.worker().run_until(all.cancelled(), &cut);
     tokio::try_join!(first, second)?;
-    if MOST.load(Ordering::Relaxed) <= AT_A_TIME {
+    if MOST.load(Ordering::Relaxed) <= AT_A_TIME.into() {
         println!("{VIDEOS} videos cut by two workers, never more than {AT_A_TIME} at a time");
     }
     Ok(())

@@ -9,7 +9,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use quorate_client::{Client, Error, Job, QueueSettings};
+use quorate_client::{Client, Error, Job, QueueSettings, SubscriptionOptions};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +21,8 @@ static CALLED: AtomicU32 = AtomicU32::new(0);
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
     client.queues().create("calls", QueueSettings::default()).await?;
+    let limit = SubscriptionOptions::default().rate(40, Duration::from_secs(1));
+    client.subscriptions("calls").set_options("default", &limit).await?;
     let calls = client.queue::<u32>("calls");
     let producer = calls.producer().open().await?;
     let mut pending = Vec::new();
@@ -42,11 +44,11 @@ async fn main() -> Result<(), Error> {
         }
     };
     // Each would be a process of its own, on a machine of its own.
-    let first = calls.worker().rate_limit(20).run_until(all.cancelled(), &call);
-    let second = calls.worker().rate_limit(20).run_until(all.cancelled(), &call);
+    let first = calls.worker().run_until(all.cancelled(), &call);
+    let second = calls.worker().run_until(all.cancelled(), &call);
     tokio::try_join!(first, second)?;
-    // Each worker may begin with what a tenth of a second allows: two calls, and the first one.
-    if begun.elapsed() >= Duration::from_secs((CALLS - 6).into()) / 40 {
+    // The default burst is what a tenth of a second allows: four calls.
+    if begun.elapsed() >= Duration::from_secs((CALLS - 5).into()) / 40 {
         println!("{CALLS} calls, none too early");
     }
     Ok(())

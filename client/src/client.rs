@@ -66,6 +66,7 @@ impl Client {
     /// Builds a client from the same environment variables as the `quorate` command:
     ///
     /// - `QUORATE_ENDPOINT`: comma-separated endpoints, by default `http://127.0.0.1:7400`.
+    /// - `QUORATE_NAMESPACE`: the namespace, by default `default`.
     /// - `QUORATE_CA_CERT`, `QUORATE_CLIENT_CERT` and `QUORATE_CLIENT_KEY`: files for [`Tls`].
     /// - `QUORATE_TOKEN_FILE`: the file for [`ClientBuilder::token_file`].
     ///
@@ -80,6 +81,9 @@ impl Client {
         let mut builder = Self::builder();
         if let Some(endpoints) = given("QUORATE_ENDPOINT")? {
             builder = builder.endpoints(endpoints.split(',').map(str::trim));
+        }
+        if let Some(namespace) = given("QUORATE_NAMESPACE")?.filter(|name| !name.is_empty()) {
+            builder = builder.namespace(namespace);
         }
         let files = [given("QUORATE_CA_CERT")?, given("QUORATE_CLIENT_CERT")?, given("QUORATE_CLIENT_KEY")?];
         if let Some(tls) = Tls::of_files(files)? {

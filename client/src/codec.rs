@@ -40,7 +40,7 @@ pub trait Codec<T>: Clone + Send + Sync + 'static {
     /// types are never decoded, because some formats accept arbitrary bytes.
     fn accepts(&self, content_type: &str) -> bool {
         let own = essence(self.content_type());
-        content_type.is_empty() || own.is_empty() || essence(content_type).eq_ignore_ascii_case(own)
+        is_unspecified(content_type) || own.is_empty() || essence(content_type).eq_ignore_ascii_case(own)
     }
 
     /// Encodes a value.
@@ -82,13 +82,13 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn accepts(&self, content_type: &str) -> bool {
         let essence = essence(content_type);
-        essence.is_empty()
+        is_unspecified(essence)
             || essence.eq_ignore_ascii_case("application/json")
             || essence.to_ascii_lowercase().ends_with("+json")
     }
 
     fn encode(&self, value: &T) -> Result<Bytes, String> {
-        serde_json::to_vec(value).map(Bytes::from).map_err(|error| error.to_string())
+        crate::json::encode(value)
     }
 
     fn decode(&self, body: Bytes) -> Result<T, String> {
@@ -155,6 +155,11 @@ impl Codec<Bytes> for Raw {
     }
 }
 
+/// `curl -d` labels every body as a form.
+fn is_unspecified(content_type: &str) -> bool {
+    content_type.is_empty() || essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,6 +187,7 @@ mod tests {
     fn rejects_content_meant_for_another_codec() {
         let json = |content_type| Codec::<String>::accepts(&Json, content_type);
         assert!(json("") && json("application/json; charset=utf-8") && json("application/cloudevents+JSON"));
+        assert!(json("application/x-www-form-urlencoded"), "the default of curl");
         assert!(!json("application/protobuf") && !json("text/plain"));
         let protobuf = |content_type| Codec::<Order>::accepts(&Protobuf, content_type);
         assert!(protobuf("") && protobuf("Application/Protobuf") && !protobuf("application/json"));

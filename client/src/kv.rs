@@ -14,7 +14,7 @@ use crate::error::Error;
 
 /// Longest that one question waits at the server, less than a node that hangs is given; longer waits ask
 /// again.
-const WAIT_MAX: Duration = Duration::from_millis(700);
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// The namespace's key-value store, which holds small values written by [transactions](crate::Transaction).
 /// Reads are linearizable.

@@ -64,16 +64,20 @@ mod calls;
 mod client;
 mod cluster;
 mod codec;
+mod commit;
 mod compat;
 mod connect;
 mod consumer;
+mod coordination;
 mod copying;
 mod core;
 mod credentials;
 mod error;
 mod inbox;
+mod json;
 mod kv;
 mod message;
+mod message_status;
 mod moving;
 mod namespaces;
 mod producer;
@@ -113,10 +117,12 @@ pub use connect::{BoxedIo, Connector, Io, TcpConnector};
 pub use consumer::{
     BufferLimit, Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable,
 };
+pub use coordination::EVENT;
 pub use copying::{Copied, Copying};
 pub use error::{Details, EndpointAnswer, Error, Reason, Refusal, Unmet};
 pub use kv::{Kv, KvEntry, Snapshot};
 pub use message::{Message, Meta};
+pub use message_status::{Finish, MessageStatus};
 pub use moving::Moving;
 pub use namespaces::{KeyUsage, Namespace, Namespaces, Occupation, Quotas};
 pub use producer::{Pending, Producer, ProducerBuilder, Receipt};
@@ -128,7 +134,8 @@ pub use request::REPLY_TO;
 pub use schedules::{Cron, Schedule, Schedules};
 pub use select::{Filter, Selector, Start};
 pub use settings::{
-    DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, Retain, SubscriptionSettings,
+    DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, Retain, SubscriptionOptions,
+    SubscriptionSettings,
 };
 pub use subscriptions::Subscriptions;
 pub use tls::Tls;

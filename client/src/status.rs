@@ -110,6 +110,14 @@ fn elsewhere(leader_addr: &str, leader_name: &str) -> Verdict {
 
 /// A status without our details comes from the transport, or from something that is no Quorate server.
 fn judge_bare(status: &Status) -> Verdict {
+    if status.message().contains("grpc-status header missing") {
+        let answer = format!("does not answer in gRPC; is it the HTTP port? ({})", status.message());
+        // A proxy in front of a node that is down answers like this too.
+        if !matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Internal) {
+            return Verdict::Certain(Error::Protocol(format!("the endpoint {answer}")));
+        }
+        return Verdict::Again { answer, applied: true, busy: false };
+    }
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal | Code::Aborted => {
             Verdict::Again {

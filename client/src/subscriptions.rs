@@ -1,12 +1,14 @@
 //! Subscription administration: create, update, pause, seek and redrive.
 
+use std::collections::BTreeMap;
+
 use quorate_proto::v1;
 
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::select::{Selector, Start};
-use crate::settings::SubscriptionSettings;
+use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
 /// Manages the subscriptions of one queue. An empty name means `default`, except when creating or deleting.
 ///
@@ -88,6 +90,34 @@ impl Subscriptions {
             revision,
         };
         Ok(self.calls.change(request).await?.revision)
+    }
+
+    /// Returns the options of every subscription, by its name, with the defaults filled in.
+    ///
+    /// # Errors
+    /// Same as [`Subscriptions::list`].
+    pub async fn options(&self) -> Result<BTreeMap<String, SubscriptionOptions>, Error> {
+        let request =
+            v1::ListSubscriptionsRequest { namespace: self.calls.namespace(), queue: self.queue.clone() };
+        let listed = self.calls.read(request).await?.subscriptions.into_iter();
+        Ok(listed
+            .map(|one| (one.name, SubscriptionOptions::from_wire(one.options.unwrap_or_default())))
+            .collect())
+    }
+
+    /// Replaces a subscription's rate and concurrency limits, and how long it keeps statuses.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION` or `INVALID`;
+    /// [`Error::NoLeader`]; [`Error::Unknown`].
+    pub async fn set_options(&self, name: &str, options: &SubscriptionOptions) -> Result<(), Error> {
+        let request = v1::SetOptionsRequest {
+            namespace: self.calls.namespace(),
+            queue: self.queue.clone(),
+            name: name.to_owned(),
+            options: Some(options.to_wire()),
+        };
+        self.calls.change(request).await.map(drop)
     }
 
     /// Deletes a subscription and its progress.

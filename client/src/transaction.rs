@@ -1,18 +1,22 @@
 //! Atomic transactions that acknowledge leases, publish messages and write KV keys.
 
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
+use quorate_terms::failure;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 use serde::Serialize;
-use tracing::Instrument as _;
 
 use crate::consumer::{Delivery, PendingAck};
+use crate::coordination::Coordinated;
 use crate::core::Core;
-use crate::error::{Error, Unmet};
+use crate::error::Error;
+use crate::json;
 use crate::kv::KvEntry;
 use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
@@ -44,11 +48,27 @@ use crate::queues::Which;
 /// ```
 #[must_use = "nothing happens before `commit`"]
 pub struct Transaction {
-    core: Core,
-    parts: v1::TransactRequest,
-    acks: Vec<PendingAck>,
+    pub(crate) core: Core,
+    pub(crate) parts: v1::TransactRequest,
+    pub(crate) acks: Vec<PendingAck>,
     /// The first value that could not be encoded.
-    spoilt: Option<Error>,
+    pub(crate) spoilt: Option<Error>,
+    /// Steps that depend on what the commit reads.
+    pub(crate) coordinated: Vec<Coordinated>,
+    /// Tells a job that its transaction was dropped with steps.
+    pub(crate) forgotten: Option<Arc<AtomicBool>>,
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = &self.parts;
+        let steps = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
+        if let Some(forgotten) = &self.forgotten
+            && (steps + self.coordinated.len() > 0 || self.spoilt.is_some())
+        {
+            forgotten.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Result of a committed transaction, which is on disk on a majority of nodes.
@@ -128,7 +148,18 @@ impl Transaction {
     pub(crate) fn new(core: Core) -> Self {
         let namespace = core.calls.namespace();
         let parts = v1::TransactRequest { namespace, ..v1::TransactRequest::default() };
-        Self { core, parts, acks: Vec::new(), spoilt: None }
+        Self { core, parts, acks: Vec::new(), spoilt: None, coordinated: Vec::new(), forgotten: None }
+    }
+
+    /// Drops the transaction on purpose. A handler that just drops a [`Job::transaction`](crate::Job) with
+    /// steps fails its message, because it probably forgot to return it.
+    pub fn abandon(mut self) {
+        self.forgotten = None;
+    }
+
+    /// Keeps the first encoding error for the commit.
+    pub(crate) fn encoded<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        result.map_err(|error| self.spoilt = self.spoilt.take().or(Some(error))).ok()
     }
 
     /// Acknowledges a message. The caller keeps the delivery and can still retry it if the transaction fails.
@@ -143,13 +174,19 @@ impl Transaction {
 
     /// Whether it acknowledges this message.
     pub(crate) fn acks<T>(&self, delivery: &Delivery<T>) -> bool {
-        let place = delivery.place();
-        self.parts.settle.iter().any(|lease| {
-            let token = lease.range.as_ref().map(|range| range.first_token);
-            lease.queue == place.queue
-                && lease.subscription == place.subscription
-                && token == Some(delivery.token)
-        })
+        self.parts.settle.iter().any(|lease| is_of(lease, delivery))
+    }
+
+    /// Acknowledges a message with a JSON result of at most 64 KiB, which its
+    /// [`MessageStatus`](crate::MessageStatus) shows. The result is ignored if the message has no id, or its
+    /// subscription keeps no statuses.
+    pub fn ack_with_result<T>(self, delivery: &Delivery<T>, result: &impl Serialize) -> Self {
+        let mut all = if self.acks(delivery) { self } else { self.ack(delivery) };
+        let result = all.encoded(json::encode(result).map_err(Error::Encode));
+        if let Some(lease) = all.parts.settle.iter_mut().find(|lease| is_of(lease, delivery)) {
+            lease.report = result;
+        }
+        all
     }
 
     /// Acknowledges a message by position and lease token, without a [`Delivery`]. An empty subscription
@@ -164,15 +201,14 @@ impl Transaction {
             outcome: v1::Outcome::Ack.into(),
             ..v1::SettleRange::default()
         };
-        self.parts.settle.push(v1::SettleLease { queue, subscription, range: Some(range) });
+        self.parts.settle.push(v1::SettleLease { queue, subscription, range: Some(range), report: None });
         self
     }
 
     /// Publishes a JSON message to every queue with a route that matches its subject. The transaction fails
     /// if no route matches.
     pub fn route<T: Serialize>(self, message: Message<T>) -> Self {
-        let body = serde_json::to_vec(&message.value).map(Bytes::from);
-        let body = body.map_err(|error| Error::Encode(error.to_string()));
+        let body = json::encode(&message.value).map_err(Error::Encode);
         self.push("", body, "application/json", message.meta)
     }
 
@@ -195,7 +231,7 @@ impl Transaction {
     pub fn park<T>(self, delivery: &Delivery<T>, reason: &str) -> Self {
         let (before, mut all) = (self.parts.settle.len(), self.ack(delivery));
         if let Some(range) = all.parts.settle.get_mut(before).and_then(|lease| lease.range.as_mut()) {
-            (range.outcome, range.reason) = (v1::Outcome::Park.into(), reason.into());
+            (range.outcome, range.reason) = (v1::Outcome::Park.into(), failure::cut_reason(reason).into());
         }
         all
     }
@@ -223,7 +259,7 @@ impl Transaction {
                     }
                 }
             }
-            Err(error) => self.spoilt = self.spoilt.or(Some(error)),
+            Err(error) => self.spoilt = self.spoilt.take().or(Some(error)),
         }
         self
     }
@@ -248,9 +284,23 @@ impl Transaction {
         self.cancel_one(queue, message.into(), true)
     }
 
+    /// Cancels a message in every subscription that has not finished with it, and revokes its leases. The
+    /// transaction fails if there is no such message.
+    pub fn cancel_unfinished(self, queue: &str, message: impl Into<Which>) -> Self {
+        let mut all = self.cancel(queue, message);
+        all.parts.cancel.last_mut().into_iter().for_each(|cancel| cancel.in_any_state = true);
+        all
+    }
+
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
         let (position, id) = message.named();
-        self.parts.cancel.push(v1::Cancel { queue: queue.to_owned(), position, id, if_delayed });
+        self.parts.cancel.push(v1::Cancel {
+            queue: queue.to_owned(),
+            position,
+            id,
+            if_delayed,
+            in_any_state: false,
+        });
         self
     }
 
@@ -292,13 +342,8 @@ impl Transaction {
 
     /// Like [`Transaction::put_for`], with a JSON-encoded value.
     pub fn put_json_for(mut self, key: &str, value: &impl Serialize, ttl: Option<Duration>) -> Self {
-        match serde_json::to_vec(value) {
-            Ok(value) => self.put_for(key, value, ttl),
-            Err(error) => {
-                self.spoilt = self.spoilt.or_else(|| Some(Error::Encode(error.to_string())));
-                self
-            }
-        }
+        let value = self.encoded(json::encode(value).map_err(Error::Encode));
+        self.put_for(key, value.unwrap_or_default(), ttl)
     }
 
     /// Deletes a key from the namespace's KV store.
@@ -360,7 +405,7 @@ impl Transaction {
     /// `UNKNOWN_QUEUE`, `UNKNOWN_SUBSCRIPTION`, `QUEUE_FULL`, `LIMIT_REACHED`, `INVALID` or `NO_SPACE`:
     /// nothing was applied. [`Error::Encode`]; [`Error::NoLeader`]; [`Error::Unknown`]: the transaction was
     /// applied either completely or not at all.
-    pub async fn commit(self) -> Result<Committed, Error> {
+    pub async fn commit(mut self) -> Result<Committed, Error> {
         Ok(self.run().await?.0)
     }
 
@@ -375,40 +420,9 @@ impl Transaction {
         });
         self.run().await
     }
-
-    async fn run(self) -> Result<(Committed, Skipped), Error> {
-        if let Some(error) = self.spoilt {
-            return Err(error);
-        }
-        let require = self.parts.require.clone();
-        let transacting = self.core.session.transact(&self.core.calls, self.parts);
-        let done = transacting.instrument(tracing::debug_span!("transact")).await;
-        let done = done.map_err(|error| named(error, &require))?;
-        self.acks.into_iter().for_each(PendingAck::committed);
-        let published = done.published.into_iter().map(|placed| {
-            let receipts = placed.positions.iter().flat_map(receipts).collect();
-            Placed { queue: placed.queue, receipts }
-        });
-        let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
-        Ok((Committed { published: published.collect(), versions: done.versions }, skipped))
-    }
 }
 
-/// A server says which requirement does not hold by its number; people want to know of which key.
-fn named(error: Error, require: &[v1::Require]) -> Error {
-    let Error::Refused(mut refusal) = error else { return error };
-    if let Some(Unmet::Require { nth, found }) = refusal.unmet
-        && let Some(Condition::Version(wanted)) = require.get(nth).and_then(|one| one.condition.as_ref())
-    {
-        let is = |version| if version == 0 { "is absent".into() } else { format!("has version {version}") };
-        let v1::RequireVersion { key, version } = wanted;
-        refusal.message =
-            format!("the key {key:?} {}; the transaction requires that it {}", is(found), is(*version));
-    }
-    Error::Refused(refusal)
-}
-
-fn receipts(run: &v1::PositionRun) -> impl Iterator<Item = Receipt> + use<> {
-    let duplicate = run.duplicate;
-    (run.first_position..).take(run.count as usize).map(move |position| Receipt { position, duplicate })
+fn is_of<T>(lease: &v1::SettleLease, delivery: &Delivery<T>) -> bool {
+    let (place, token) = (delivery.place(), lease.range.as_ref().map(|range| range.first_token));
+    lease.queue == place.queue && lease.subscription == place.subscription && token == Some(delivery.token)
 }

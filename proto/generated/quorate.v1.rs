@@ -817,6 +817,9 @@ pub struct SettleRange {
     /// message. At most 256 bytes.
     #[prost(string, tag = "6")]
     pub reason: ::prost::alloc::string::String,
+    /// A stack trace that goes with the reason. It is cut to 4096 bytes.
+    #[prost(string, tag = "7")]
+    pub stack: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReceiveResponse {
@@ -1386,6 +1389,44 @@ pub mod consumer_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Options of a subscription. In every field, zero means none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubscriptionOptions {
+    /// How long the status of a finished message with an id is kept, in
+    /// milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub keep_status_ms: u64,
+    /// Rate limit: the most deliveries per rate_period_ms, across all consumers.
+    #[prost(uint32, tag = "2")]
+    pub rate: u32,
+    /// Requires rate. Default 1 s.
+    #[prost(uint64, tag = "3")]
+    pub rate_period_ms: u64,
+    /// The most deliveries at once after an idle time. Requires rate. By default
+    /// those of 100 ms, and at least 1.
+    #[prost(uint32, tag = "4")]
+    pub burst: u32,
+    /// The most messages that are leased at the same time.
+    #[prost(uint32, tag = "5")]
+    pub max_concurrency: u32,
+    /// Applies the limits to each value of this header (a tenant) instead of the
+    /// whole subscription. Not allowed with ORDER_TOTAL.
+    #[prost(string, tag = "6")]
+    pub limit_per: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetOptionsRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub options: ::core::option::Option<SubscriptionOptions>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetOptionsResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumersRequest {
     #[prost(string, tag = "1")]
@@ -1472,6 +1513,12 @@ pub struct Obstacle {
     /// Start of the condition, in Unix milliseconds (cluster clock).
     #[prost(uint64, tag = "7")]
     pub since_ms: u64,
+    /// With a limit per tenant, the header that names tenants. `key` is its value.
+    #[prost(string, tag = "8")]
+    pub header: ::prost::alloc::string::String,
+    /// The concurrency limit.
+    #[prost(uint32, tag = "9")]
+    pub limit: u32,
 }
 /// Subscription settings. In every field, zero selects the default.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1601,6 +1648,8 @@ pub struct Subscription {
     /// Current statistics.
     #[prost(message, optional, tag = "5")]
     pub stat: ::core::option::Option<StatResponse>,
+    #[prost(message, optional, tag = "6")]
+    pub options: ::core::option::Option<SubscriptionOptions>,
 }
 /// Statistics of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1847,6 +1896,10 @@ pub enum ObstacleKind {
     Parked = 15,
     /// Messages are leased to consumers; `consumer` names one of them.
     Leased = 16,
+    /// The rate limit allows the next delivery at until_ms.
+    RateLimit = 17,
+    /// As many messages are leased as the concurrency limit allows.
+    ConcurrencyLimit = 18,
 }
 impl ObstacleKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1872,6 +1925,8 @@ impl ObstacleKind {
             Self::Failed => "OBSTACLE_KIND_FAILED",
             Self::Parked => "OBSTACLE_KIND_PARKED",
             Self::Leased => "OBSTACLE_KIND_LEASED",
+            Self::RateLimit => "OBSTACLE_KIND_RATE_LIMIT",
+            Self::ConcurrencyLimit => "OBSTACLE_KIND_CONCURRENCY_LIMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1894,6 +1949,8 @@ impl ObstacleKind {
             "OBSTACLE_KIND_FAILED" => Some(Self::Failed),
             "OBSTACLE_KIND_PARKED" => Some(Self::Parked),
             "OBSTACLE_KIND_LEASED" => Some(Self::Leased),
+            "OBSTACLE_KIND_RATE_LIMIT" => Some(Self::RateLimit),
+            "OBSTACLE_KIND_CONCURRENCY_LIMIT" => Some(Self::ConcurrencyLimit),
             _ => None,
         }
     }
@@ -2321,6 +2378,31 @@ pub mod subscriptions_client {
                 .insert(GrpcMethod::new("quorate.v1.Subscriptions", "Consumers"));
             self.inner.unary(req, path, codec).await
         }
+        /// Replaces the limits, and how long statuses are kept.
+        pub async fn set_options(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetOptionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetOptionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Subscriptions/SetOptions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Subscriptions", "SetOptions"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2401,6 +2483,14 @@ pub mod subscriptions_server {
             request: tonic::Request<super::ConsumersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConsumersResponse>,
+            tonic::Status,
+        >;
+        /// Replaces the limits, and how long statuses are kept.
+        async fn set_options(
+            &self,
+            request: tonic::Request<super::SetOptionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetOptionsResponse>,
             tonic::Status,
         >;
     }
@@ -2887,6 +2977,51 @@ pub mod subscriptions_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.v1.Subscriptions/SetOptions" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetOptionsSvc<T: Subscriptions>(pub Arc<T>);
+                    impl<
+                        T: Subscriptions,
+                    > tonic::server::UnaryService<super::SetOptionsRequest>
+                    for SetOptionsSvc<T> {
+                        type Response = super::SetOptionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetOptionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Subscriptions>::set_options(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetOptionsSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -3264,6 +3399,46 @@ pub struct MessageFailure {
     pub attempt: u32,
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    /// Only the latest stack trace of a message is kept.
+    #[prost(string, tag = "4")]
+    pub stack: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MessageStatusRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub queue: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub subscription: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
+    /// Waits up to this long, at most 60 s, until the message is finished or
+    /// parked. Requires the subscription option keep_status_ms.
+    #[prost(uint64, tag = "5")]
+    pub wait_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MessageStatusResponse {
+    /// Its state and failures, without its content. Absent if no unfinished
+    /// message has the id and no status is kept for it.
+    #[prost(message, optional, tag = "1")]
+    pub message: ::core::option::Option<PeekedMessage>,
+    /// What a consumer reported last.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub progress: ::prost::bytes::Bytes,
+    /// For a finished message: "acknowledged", "cancelled", "expired", "discarded"
+    /// or "dropped".
+    #[prost(string, tag = "3")]
+    pub outcome: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub finished_at_ms: u64,
+    /// What came with the acknowledgement.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub result: ::prost::bytes::Bytes,
+    /// Raft log index of the state that this response reflects.
+    #[prost(uint64, tag = "6")]
+    pub applied_index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatRequest {
@@ -3661,6 +3836,32 @@ pub mod queues_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Queues", "Trace"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the status of the latest message with an id, and can wait for its
+        /// outcome.
+        pub async fn message_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MessageStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MessageStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Queues/MessageStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Queues", "MessageStatus"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3757,6 +3958,15 @@ pub mod queues_server {
             &self,
             request: tonic::Request<super::TraceRequest>,
         ) -> std::result::Result<tonic::Response<super::TraceResponse>, tonic::Status>;
+        /// Returns the status of the latest message with an id, and can wait for its
+        /// outcome.
+        async fn message_status(
+            &self,
+            request: tonic::Request<super::MessageStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MessageStatusResponse>,
+            tonic::Status,
+        >;
     }
     /// Manages and inspects queues. Reads are linearizable.
     #[derive(Debug)]
@@ -4317,6 +4527,51 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/quorate.v1.Queues/MessageStatus" => {
+                    #[allow(non_camel_case_types)]
+                    struct MessageStatusSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::MessageStatusRequest>
+                    for MessageStatusSvc<T> {
+                        type Response = super::MessageStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MessageStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::message_status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MessageStatusSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4503,6 +4758,11 @@ pub struct SettleLease {
     pub subscription: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub range: ::core::option::Option<SettleRange>,
+    /// For a range of one message: with OUTCOME_ACK its result (at most 64 KiB),
+    /// and with OUTCOME_EXTEND its progress (at most 1 KiB). Ignored if the message
+    /// has no id, or its subscription keeps no statuses.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub report: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// Cancels a delayed message that is not due yet, in every subscription.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4518,6 +4778,10 @@ pub struct Cancel {
     /// false, the transaction fails with UNKNOWN_MESSAGE or NOT_DELAYED.
     #[prost(bool, tag = "4")]
     pub if_delayed: bool,
+    /// Also cancels a message that is ready, leased, retrying or parked. Its lease
+    /// is revoked. With if_delayed, a finished message is ignored.
+    #[prost(bool, tag = "5")]
+    pub in_any_state: bool,
 }
 /// Removes a parked message from a subscription. Messages that it blocked,
 /// including those parked with its key, become deliverable. Fails if the message

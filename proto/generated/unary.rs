@@ -8,6 +8,7 @@ impl Unary for crate::v1::SeekRequest { const PATH: &str = "/quorate.v1.Subscrip
 impl Unary for crate::v1::UnparkRequest { const PATH: &str = "/quorate.v1.Subscriptions/Unpark"; type Answer = crate::v1::UnparkResponse; }
 impl Unary for crate::v1::ExplainRequest { const PATH: &str = "/quorate.v1.Subscriptions/Explain"; type Answer = crate::v1::ExplainResponse; }
 impl Unary for crate::v1::ConsumersRequest { const PATH: &str = "/quorate.v1.Subscriptions/Consumers"; type Answer = crate::v1::ConsumersResponse; }
+impl Unary for crate::v1::SetOptionsRequest { const PATH: &str = "/quorate.v1.Subscriptions/SetOptions"; type Answer = crate::v1::SetOptionsResponse; }
 impl Unary for crate::v1::CreateQueueRequest { const PATH: &str = "/quorate.v1.Queues/Create"; type Answer = crate::v1::CreateQueueResponse; }
 impl Unary for crate::v1::ListQueuesRequest { const PATH: &str = "/quorate.v1.Queues/List"; type Answer = crate::v1::ListQueuesResponse; }
 impl Unary for crate::v1::ShowQueueRequest { const PATH: &str = "/quorate.v1.Queues/Show"; type Answer = crate::v1::ShowQueueResponse; }
@@ -18,6 +19,7 @@ impl Unary for crate::v1::RescheduleRequest { const PATH: &str = "/quorate.v1.Qu
 impl Unary for crate::v1::PeekRequest { const PATH: &str = "/quorate.v1.Queues/Peek"; type Answer = crate::v1::PeekResponse; }
 impl Unary for crate::v1::StatRequest { const PATH: &str = "/quorate.v1.Queues/Stat"; type Answer = crate::v1::StatResponse; }
 impl Unary for crate::v1::TraceRequest { const PATH: &str = "/quorate.v1.Queues/Trace"; type Answer = crate::v1::TraceResponse; }
+impl Unary for crate::v1::MessageStatusRequest { const PATH: &str = "/quorate.v1.Queues/MessageStatus"; type Answer = crate::v1::MessageStatusResponse; }
 impl Unary for crate::v1::OpenProducer { const PATH: &str = "/quorate.v1.Transactions/Open"; type Answer = crate::v1::ProducerOpened; }
 impl Unary for crate::v1::TransactRequest { const PATH: &str = "/quorate.v1.Transactions/Transact"; type Answer = crate::v1::TransactResponse; }
 impl Unary for crate::v1::GetKvRequest { const PATH: &str = "/quorate.v1.Kv/Get"; type Answer = crate::v1::GetKvResponse; }

@@ -156,8 +156,14 @@ mod tests {
             outcome: 2,
             delay_ms: 1000,
             reason: "r".repeat(256),
+            stack: "s".into(),
         };
-        let lease = v1::SettleLease { queue: name(), subscription: name(), range: Some(range) };
+        let lease = v1::SettleLease {
+            queue: name(),
+            subscription: name(),
+            range: Some(range),
+            report: Some("r".into()),
+        };
         let messages = |count| vec![Bytes::from(vec![0; 3000]); count];
         let publish = |count| v1::PublishTo { queue: name(), messages: messages(count) };
         let held = v1::RequireHeld {
@@ -168,7 +174,13 @@ mod tests {
             first_token: 9,
         };
         let require = v1::Require { condition: Some(v1::require::Condition::Held(held)) };
-        let cancel = v1::Cancel { queue: name(), position: 0, id: "i".repeat(128), if_delayed: true };
+        let cancel = v1::Cancel {
+            queue: name(),
+            position: 0,
+            id: "i".repeat(128),
+            if_delayed: true,
+            in_any_state: true,
+        };
         let parked = v1::TakeParked { queue: name(), subscription: name(), position: 1 << 40 };
         let put = v1::Put { key: "k".repeat(200), value: vec![0; 1000].into(), delete: false, ttl_ms: 9 };
         v1::TransactRequest {

@@ -188,3 +188,17 @@ def test_a_consumer_is_cancelled_although_its_queue_is_declared_again_at_once(cl
         wire.send(method(Queue.Delete(queue=queue, nowait=True)) + method(Queue.Declare(queue=queue)))
         wire.expect(Queue.DeclareOk)
         assert len(client.wait(cancels, count)) == count
+
+
+def test_a_standby_consumer_takes_over_before_the_limit_drops_anything(client, connect):
+    queue = client.queue(queue_type="quorum", single_active_consumer=True, max_length=1)
+    active, standby = connect(), connect()
+    held, waiting = active.consume(queue), standby.consume(queue)
+    client.publish(queue, "abcd")
+    active.wait(held, 4)
+    # Unlike pika's close, an error does not cancel the consumer first.
+    assert not active.exists("missing")
+    client.publish(queue, "e")
+    while not bodies(waiting).endswith("e"):
+        standby.wait(waiting, len(waiting) + 1)
+    assert bodies(waiting) == "abcde"

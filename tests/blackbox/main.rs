@@ -83,3 +83,4 @@ mod watch;
 mod wiped;
 mod worker_crashes;
 mod workers;
+mod workflow_steps;

@@ -233,6 +233,7 @@ impl Raw {
     /// Settles one message and returns the reason of the refusal, or nothing if it took effect.
     async fn settle(&mut self, position: u64, token: u64, outcome: wire::Outcome) -> Option<String> {
         let range = wire::SettleRange {
+            stack: String::new(),
             first_position: position,
             count: 1,
             first_token: token,

@@ -123,6 +123,11 @@ fn of_queues() -> Vec<Call> {
             v1::DeleteQueueRequest { name: "none".into(), ..Default::default() }.encode_to_vec(),
         ),
         ("Queues.List", Users, Vec::new()),
+        (
+            "Queues.MessageStatus",
+            Permitted,
+            v1::MessageStatusRequest { queue: q(), id: "1".into(), ..Default::default() }.encode_to_vec(),
+        ),
         ("Queues.Peek", Permitted, v1::PeekRequest { queue: q(), ..Default::default() }.encode_to_vec()),
         (
             "Queues.Purge",
@@ -187,6 +192,11 @@ fn of_subscriptions() -> Vec<Call> {
             "Subscriptions.Consumers",
             Permitted,
             v1::ConsumersRequest { queue: q(), ..Default::default() }.encode_to_vec(),
+        ),
+        (
+            "Subscriptions.SetOptions",
+            Permitted,
+            v1::SetOptionsRequest { queue: q(), ..Default::default() }.encode_to_vec(),
         ),
         (
             "Subscriptions.Create",

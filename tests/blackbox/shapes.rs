@@ -22,6 +22,8 @@ use crate::harness::{Cluster, pages_with, runtime, s};
 const SETTINGS: &str = "order:text lease_ms:number backoff_first_ms:number backoff_last_ms:number jitter_percent:number \
                         max_attempts:number max_deaths:number auto_ack:bool on_exhausted?:text max_lag?:number on_lag?:text \
                         per_key_inflight?:number filter?:text filter_headers?:texts forward?:@forward";
+/// The options of a subscription.
+const LIMITS: &str = "keep_status_ms?:number rate?:number rate_period_ms?:number burst?:number max_concurrency?:number limit_per?:text";
 /// What a queue adds to those of its default subscription.
 const QUEUE: &str = "name:text ttl_ms:number priorities:bool max_length:number max_bytes:number on_full:text trace_bytes:number retain:@retain \
                      routes:list-text created_at:time";
@@ -71,8 +73,8 @@ fn of_queues() -> Vec<Pinned> {
         ("queue list", text(&[SETTINGS, QUEUE, "stat?:@stat"]), &["queue list"]),
         (
             "queue show",
-            text(&[SETTINGS, QUEUE, "stat:@stat consumers:number options?:@options"]),
-            &["queue show newest", "queue show orders", "queue show full"],
+            text(&[SETTINGS, QUEUE, LIMITS, "stat:@stat consumers:number options?:@options"]),
+            &["queue show newest", "queue show orders", "queue show full", "queue show limited"],
         ),
         ("queue update", "name:text updated:bool".into(), &["queue update orders --ttl 1h"]),
         ("queue purge", "name:text purged:bool".into(), &["queue purge payments"]),
@@ -99,9 +101,10 @@ fn of_subscriptions() -> Vec<Pinned> {
             "sub show",
             text(&[
                 SETTINGS,
+                LIMITS,
                 "name:text paused:bool revision:number stat:@stat consumers:number acknowledged:number failed:number expired:number discarded:number dropped:number forwarded:number not_forwarded:number",
             ]),
-            &["sub show orders billing", "sub show orders full"],
+            &["sub show orders billing", "sub show orders full", "sub show limited default"],
         ),
         (
             "sub update",
@@ -158,9 +161,9 @@ fn of_messages() -> Vec<Pinned> {
         ("read", text(&[MESSAGE, "missing?:list-@range at?:time ttl?:text"]), &["read later", "read orders", "read bytes", "read gap", "read ranked"]),
         (
             "explain",
-            "kind:text since?:time position?:number key?:text key_base64?:text consumer?:text until?:time count?:number"
+            "kind:text since?:time position?:number key?:text key_base64?:text consumer?:text until?:time count?:number header?:text limit?:number"
                 .into(),
-            &["explain orders", "explain held", "explain failed", "explain bytes"],
+            &["explain orders", "explain held", "explain failed", "explain bytes", "explain limited"],
         ),
         (
             "consumers",
@@ -199,6 +202,14 @@ fn of_some_messages() -> Vec<Pinned> {
             "messages:number would_be?:text".into(),
             &["parked move others copies --dry-run", "parked move others copies"],
         ),
+        (
+            "message status",
+            "position:number state:text attempt:number published_at:time due_at:time|null outcome:text|null \
+             finished_at:time|null failures:list-@failure consumer:text stack:text progress:text result:text"
+                .into(),
+            &["message status limited 2", "message status later one"],
+        ),
+        ("message cancel", "queue:text id:text cancelled:bool".into(), &["message cancel limited 2"]),
         (
             "delayed cancel",
             "queue:text position?:number id?:text cancelled:bool".into(),

@@ -32,7 +32,7 @@ pub(crate) fn client(options: Options) -> Result<Client, Error> {
     ])?;
     let builder = Client::builder()
         .with(options.endpoints.or_else(listed), |builder, endpoints| builder.endpoints(endpoints))
-        .with(options.namespace, |builder, name| builder.namespace(name))
+        .with(options.namespace.or_else(|| env("QUORATE_NAMESPACE")), |builder, name| builder.namespace(name))
         .with(options.timeout_ms, |builder, timeout| builder.timeout(timeout.0))
         .with(tls, |builder, tls| builder.tls(tls));
     let builder = match (options.token, options.token_file, options.user, options.password) {

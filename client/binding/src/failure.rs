@@ -22,6 +22,7 @@ pub(crate) fn describe(error: &Error) -> Value {
         "message": error.to_string(),
         "action": error.action(),
         "retryable": error.retryable(),
+        "backpressure": error.is_backpressure(),
         "details": details,
         "unmet": unmet,
         "cause": cause,

@@ -14,6 +14,7 @@ mod handles;
 mod logs;
 mod ops;
 mod settings;
+mod update;
 mod wire;
 
 pub use engine::{Engine, Started, Waiting};

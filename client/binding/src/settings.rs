@@ -77,6 +77,12 @@ pub(crate) struct Subscription {
     on_lag: Option<OnFull>,
     filter: Option<Filter>,
     forward: Forward,
+    keep_status_ms: Option<Millis>,
+    rate: u32,
+    rate_period_ms: Option<Millis>,
+    burst: u32,
+    max_concurrency: u32,
+    limit_per: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -96,11 +102,17 @@ struct Forward {
 }
 
 impl Subscription {
+    pub(crate) fn options(&self) -> client::SubscriptionOptions {
+        client::SubscriptionOptions::default()
+            .keep_status(duration(self.keep_status_ms).unwrap_or_default())
+            .rate(self.rate, duration(self.rate_period_ms).unwrap_or_default())
+            .burst(self.burst)
+            .max_concurrency(self.max_concurrency)
+            .limit_per(&self.limit_per)
+    }
+
     pub(crate) fn settings(self, data: &Bytes) -> Result<client::SubscriptionSettings, client::Error> {
         let Forward { exhausted, parked, expired, dropped } = self.forward;
-        let filter = |filter: Filter| {
-            headers(filter.headers, data).map(|headers| client::Filter { subject: filter.subject, headers })
-        };
         Ok(client::SubscriptionSettings {
             order: self.order.map(Into::into).unwrap_or_default(),
             lease: duration(self.lease_ms),
@@ -113,9 +125,36 @@ impl Subscription {
             auto_ack: self.auto_ack,
             max_lag: self.max_lag,
             on_lag: self.on_lag.map(Into::into),
-            filter: self.filter.map(filter).transpose()?,
+            filter: self.filter.map(|filter| filter.filter(data)).transpose()?,
             forward: client::Forward { exhausted, parked, expired, dropped },
         })
+    }
+}
+
+/// Selects parked messages. Whatever is absent selects all.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Selector {
+    from_position: Big,
+    to_position: Big,
+    key: Option<Blob>,
+    filter: Option<Filter>,
+}
+
+impl Selector {
+    pub(crate) fn selector(self, data: &Bytes) -> Result<client::Selector, client::Error> {
+        Ok(client::Selector {
+            from_position: self.from_position.0,
+            to_position: self.to_position.0,
+            key: self.key.map(|key| key.bytes(data)).transpose()?,
+            filter: self.filter.map(|filter| filter.filter(data)).transpose()?,
+        })
+    }
+}
+
+impl Filter {
+    fn filter(self, data: &Bytes) -> Result<client::Filter, client::Error> {
+        Ok(client::Filter { subject: self.subject, headers: headers(self.headers, data)? })
     }
 }
 

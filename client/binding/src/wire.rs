@@ -38,6 +38,16 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
     })
 }
 
+/// The name of a variant without fields: `ParkKey` as `park_key`.
+pub(crate) fn snake_case(variant: impl std::fmt::Debug) -> String {
+    let mut name = String::new();
+    for letter in format!("{variant:?}").chars() {
+        name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
+}
+
 /// Applies an optional setting to a builder.
 pub(crate) trait With: Sized {
     fn with<V>(self, value: Option<V>, set: impl FnOnce(Self, V) -> Self) -> Self {
@@ -113,7 +123,7 @@ impl Blob {
         Self::Span(data.len() - bytes.len(), data.len())
     }
 
-    fn text_or_span(bytes: &[u8], data: &mut Vec<u8>) -> Self {
+    pub(crate) fn text_or_span(bytes: &[u8], data: &mut Vec<u8>) -> Self {
         str::from_utf8(bytes).map_or_else(|_| Self::span(bytes, data), |text| Self::Text(text.into()))
     }
 }
@@ -190,14 +200,23 @@ pub(crate) struct Incoming<'a>(
 
 impl<'a> Incoming<'a> {
     pub(crate) fn of(delivery: &'a Delivery<Bytes>, data: &mut Vec<u8>) -> Self {
-        let meta = &delivery.meta;
+        let Delivery { position, token, attempt, published_at_ms, meta, content_type, value, .. } = delivery;
+        Self::new((*position, *token, *attempt, *published_at_ms), (meta, content_type, value), data)
+    }
+
+    /// Also for a message that is only read, whose token is 0.
+    pub(crate) fn new(
+        (position, token, attempt, published_at_ms): (u64, u64, u32, u64),
+        (meta, content_type, body): (&'a Meta, &'a str, &[u8]),
+        data: &mut Vec<u8>,
+    ) -> Self {
         Self(
-            Big(delivery.position),
-            Big(delivery.token),
-            delivery.attempt,
-            delivery.published_at_ms,
-            &delivery.content_type,
-            Blob::span(&delivery.value, data),
+            Big(position),
+            Big(token),
+            attempt,
+            published_at_ms,
+            content_type,
+            Blob::span(body, data),
             &meta.id,
             Blob::text_or_span(&meta.key, data),
             &meta.subject,
@@ -215,6 +234,7 @@ pub(crate) enum Settlement {
     Retry {
         after_ms: Option<Millis>,
         reason: Option<String>,
+        stack: Option<String>,
     },
     /// With a delay, a snooze.
     Release {
@@ -222,6 +242,7 @@ pub(crate) enum Settlement {
     },
     Park {
         reason: String,
+        stack: Option<String>,
     },
 }
 
@@ -229,11 +250,14 @@ impl From<Settlement> for Outcome {
     fn from(settlement: Settlement) -> Self {
         match settlement {
             Settlement::Ack => Self::Ack,
-            Settlement::Retry { after_ms, reason } => {
-                Self::Retry { after: duration(after_ms), reason: reason.unwrap_or_default() }
+            Settlement::Retry { after_ms, reason, stack } => {
+                let retry = Self::Retry { after: duration(after_ms), reason: reason.unwrap_or_default() };
+                retry.with_stack(&stack.unwrap_or_default())
             }
             Settlement::Release { after_ms } => Self::Release { after: duration(after_ms) },
-            Settlement::Park { reason } => Self::Park { reason },
+            Settlement::Park { reason, stack } => {
+                Self::Park { reason }.with_stack(&stack.unwrap_or_default())
+            }
         }
     }
 }

@@ -197,10 +197,10 @@ impl Peeked {
 }
 
 impl PeekedMessage {
-    fn from_wire(wire: v1::PeekedMessage) -> Self {
+    pub(crate) fn from_wire(wire: v1::PeekedMessage) -> Self {
         let (meta, body, content_type) = message::from_wire(wire.message.unwrap_or_default());
         let failure = |failure: v1::MessageFailure| {
-            let v1::MessageFailure { time_ms, attempt, reason } = failure;
+            let v1::MessageFailure { time_ms, attempt, reason, stack: _ } = failure;
             MessageFailure { failed_at_ms: time_ms, attempt, reason }
         };
         Self {

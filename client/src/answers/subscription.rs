@@ -239,11 +239,33 @@ pub enum Obstacle {
     },
     /// A value unknown to this client version.
     Unknown,
+    /// The rate limit allows no delivery now.
+    RateLimit {
+        /// The header that names tenants; empty if the limit is for the whole subscription.
+        header: String,
+        /// The value of that header.
+        tenant: Bytes,
+        /// When the next delivery is allowed, in Unix milliseconds (cluster clock).
+        until_ms: u64,
+        /// Messages that are known to wait for it.
+        messages: u64,
+    },
+    /// As many messages are leased as the concurrency limit allows.
+    ConcurrencyLimit {
+        /// The header that names tenants; empty if the limit is for the whole subscription.
+        header: String,
+        /// The value of that header.
+        tenant: Bytes,
+        /// The limit.
+        limit: u32,
+        /// Messages that are known to wait for it.
+        messages: u64,
+    },
 }
 
 impl SubscriptionInfo {
     pub(crate) fn from_wire(wire: v1::Subscription, applied_index: u64) -> Self {
-        let v1::Subscription { name, settings, revision, paused, stat } = wire;
+        let v1::Subscription { name, settings, revision, paused, stat, options: _ } = wire;
         let stat = QueueStat::from_wire(stat.unwrap_or_default()).of(applied_index);
         Self { name, settings: told(settings), revision, paused, stat }
     }
@@ -284,7 +306,7 @@ impl Obstacle {
     pub(crate) fn from_wire(wire: v1::Obstacle) -> Self {
         use v1::ObstacleKind as Kind;
         let kind = wire.kind();
-        let v1::Obstacle { position, key, consumer, until_ms, since_ms, count, .. } = wire;
+        let v1::Obstacle { position, key, consumer, until_ms, since_ms, count, header, limit, .. } = wire;
         match kind {
             Kind::Paused => Self::Paused { since_ms },
             Kind::NoConsumer => Self::NoConsumer { since_ms },
@@ -302,6 +324,8 @@ impl Obstacle {
             Kind::Failed => Self::Failed { messages: count },
             Kind::Parked => Self::Parked { messages: count },
             Kind::Leased => Self::Leased { messages: count, consumer, position, until_ms },
+            Kind::RateLimit => Self::RateLimit { header, tenant: key, until_ms, messages: count },
+            Kind::ConcurrencyLimit => Self::ConcurrencyLimit { header, tenant: key, limit, messages: count },
             Kind::Unspecified => Self::Unknown,
         }
     }

@@ -273,6 +273,11 @@ impl<T> Delivery<T> {
         self.lease.place()
     }
 
+    /// An extension that cannot shorten the lease; `None` without a lease.
+    pub(crate) fn renewal(&self) -> Option<Duration> {
+        Some(self.lease.left().max(self.lease.length())).filter(|length| *length != Duration::MAX)
+    }
+
     /// Leaves its settling to a transaction.
     pub(crate) fn pending_ack(&self) -> super::PendingAck {
         self.lease.pending_ack()

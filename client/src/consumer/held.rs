@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::actor::Command;
-use super::outcome::How;
+use super::outcome::{How, Outcome};
 use super::settle::Item;
 use super::shared::{Place, Shared};
 use crate::error::Error;
@@ -53,7 +53,7 @@ pub(crate) struct PendingAck {
 }
 
 impl PendingAck {
-    pub(crate) fn committed(self) {
+    pub(crate) fn committed(&self) {
         self.shared.committed(self.token);
     }
 }
@@ -163,6 +163,10 @@ impl Held {
         self.ask(How::extend(Some(by.unwrap_or(self.common.lease))))
     }
 
+    pub(super) fn length(&self) -> Duration {
+        self.common.lease
+    }
+
     /// The cluster's time, in milliseconds since 1970, as far as an answer told it.
     pub(super) fn now_ms(&self) -> Option<u64> {
         self.common.shared.now_ms()
@@ -260,6 +264,10 @@ impl Drop for Held {
     fn drop(&mut self) {
         if *self.settling.get_mut() {
             return;
+        }
+        if std::thread::panicking() && !*self.excused.get_mut() {
+            // Otherwise a message that crashes its consumer would never be counted.
+            return self.settle_later(Outcome::retry().because("the consumer panicked").into());
         }
         self.common.shared.let_go(self.token);
         if !*self.excused.get_mut() && !self.common.commands.is_closed() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_proto::v1;
-use quorate_terms::limits::REASON_BYTES_MAX;
+use quorate_terms::failure;
 
 use crate::error::Error;
 
@@ -80,6 +80,16 @@ impl Outcome {
             other => other,
         }
     }
+
+    /// Adds a stack trace to the reason of an [`Outcome::Retry`] or [`Outcome::Park`]. It is truncated to
+    /// 4096 bytes, and shown by [`crate::MessageStatus`] and the console. Set the reason first.
+    #[must_use]
+    pub fn with_stack(mut self, stack: &str) -> Self {
+        if let Self::Retry { reason, .. } | Self::Park { reason } = &mut self {
+            *reason = failure::join(reason, stack);
+        }
+        self
+    }
 }
 
 /// A background settle that failed.
@@ -137,9 +147,9 @@ fn delay_ms(delay: Option<Duration>) -> u64 {
 }
 
 /// A reason that is too long to be kept is no reason to leave the message where it is.
-fn cut(mut reason: String) -> String {
-    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-    reason
+fn cut(joined: String) -> String {
+    let (reason, stack) = failure::split(&joined);
+    failure::join(failure::cut_reason(reason), stack)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_proto::v1;
 use quorate_simpoint::buggify;
+use quorate_terms::failure;
 use quorate_terms::limits::{SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -77,17 +78,19 @@ impl Item {
             && self.token == range.first_token + count
             && i32::from(self.outcome) == range.outcome
             && self.delay_ms == range.delay_ms
-            && self.reason == range.reason
+            && failure::split(&self.reason) == (&range.reason, &range.stack)
     }
 
     fn range(&self) -> v1::SettleRange {
+        let (reason, stack) = failure::split(&self.reason);
         v1::SettleRange {
             first_position: self.position,
             count: 1,
             first_token: self.token,
             outcome: self.outcome.into(),
             delay_ms: self.delay_ms,
-            reason: self.reason.clone(),
+            reason: reason.into(),
+            stack: stack.into(),
         }
     }
 }

@@ -91,7 +91,7 @@ impl Session {
     pub(crate) async fn transact(
         &self,
         calls: &Caller,
-        request: v1::TransactRequest,
+        request: &v1::TransactRequest,
     ) -> Result<v1::TransactResponse, Error> {
         let deadline = calls.deadline();
         let number = match tokio::time::timeout_at(deadline, self.number()).await {
@@ -102,7 +102,7 @@ impl Session {
             }
         };
         let attempts = Mutex::new(Attempts::default());
-        let attempt = |channel, link| self.attempt((channel, link), calls, &request, number.seq, &attempts);
+        let attempt = |channel, link| self.attempt((channel, link), calls, request, number.seq, &attempts);
         match calls.router.call_linked(deadline, attempt).await {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().refused => Err(failed.error),

@@ -2,10 +2,12 @@
 
 mod forward;
 mod given;
+mod options;
 mod queue;
 mod subscription;
 
 pub use forward::Forward;
 pub(crate) use given::millis;
+pub use options::SubscriptionOptions;
 pub use queue::{NewQueue, QueueSettings, Retain};
 pub use subscription::{DeliveryOrder, OnExhausted, OnFull, SubscriptionSettings};

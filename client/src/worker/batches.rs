@@ -193,7 +193,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             if lanes.is_lost(delivery.token) {
                 continue;
             }
-            let mut message = Some(Again { delivery, races: 0 });
+            let mut message = Some(Again::first(delivery));
             while let Some(again) = message {
                 message = self.work(again, &|job| handler(vec![job])).await;
             }
@@ -208,14 +208,18 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Vec<Job<T>>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let jobs = batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).collect();
+        let jobs: Vec<_> =
+            batch.iter().map(|delivery| Job::new(delivery.clone(), self.core.clone())).collect();
         let first = &batch[0];
         let (queue, subscription, messages) = (first.queue(), first.subscription(), batch.len());
         let span = tracing::info_span!("handle_batch", queue, subscription, messages);
-        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(jobs))));
+        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(jobs.clone()))));
         let work = async move {
             match work {
-                Ok(work) => work.await.into(),
+                Ok(work) => {
+                    let handled = work.await.into();
+                    jobs.iter().fold(handled, |handled, job| job.checked(handled))
+                }
                 Err(panic) => resume_unwind(panic),
             }
         };

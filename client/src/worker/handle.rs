@@ -1,14 +1,14 @@
 //! Runs the handler for one message while renewing its lease, then settles the message.
 
 use std::any::Any;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 
-use super::handled::{Handled, is_nobodys_fault};
+use super::handled::{CONFLICT, Handled};
 use super::rules::OnConflict;
 use crate::consumer::{Delivery, Lanes, Outcome};
 use crate::core::Core;
@@ -24,10 +24,21 @@ const PUT_OFF: Duration = Duration::from_secs(1);
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LAST: Duration = Duration::from_millis(500);
 
+/// The longest pause between the commits of a transaction that meets backpressure.
+const BACKPRESSURE_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// A message whose handler is to run, after so many races that it lost.
 pub(super) struct Again<T> {
     pub(super) delivery: Arc<Delivery<T>>,
-    pub(super) races: u32,
+    races: u32,
+    /// Why its last run did not count.
+    last: String,
+}
+
+impl<T> Again<T> {
+    pub(super) fn first(delivery: Arc<Delivery<T>>) -> Self {
+        Self { delivery, races: 0, last: String::new() }
+    }
 }
 
 /// A message and what it takes to settle it.
@@ -78,17 +89,31 @@ impl<T> Handling<T> {
 
     async fn commit(self, transaction: Transaction) -> Option<Again<T>> {
         let delivery = &self.message.delivery;
-        let acked = match transaction.acks(delivery) {
+        let mut acked = match transaction.acks(delivery) {
             true => transaction,
             false => transaction.ack(delivery),
         };
-        let Err(error) = acked.commit().await else { return None };
+        let mut pause = PAUSE_FIRST;
+        let error = loop {
+            let error = self.try_commit(&mut acked).await.err()?;
+            if !error.is_backpressure() {
+                break error;
+            }
+            if pause == PAUSE_FIRST {
+                tracing::warn!(%error, "waiting for room to commit the transaction");
+            }
+            pause = BACKPRESSURE_PAUSE_MAX.min(pause * 2);
+            if delivery.while_held(tokio::time::sleep(pause)).await.is_err() {
+                self.lost();
+                return None;
+            }
+        };
         if lost(&error) {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
             return None;
         }
-        if is_nobodys_fault(&error) {
-            return self.again(error.to_string()).await;
+        if let Some(Handled::Again(why)) = Handled::of_transient(&error, &error) {
+            return self.again(why).await;
         }
         if error.is_no_leader() || error.is_out_of_time() {
             tracing::warn!(%error, "transaction outcome unknown; releasing the lease");
@@ -101,11 +126,26 @@ impl<T> Handling<T> {
         None
     }
 
+    /// A fan-in may take many rounds, so the lease is renewed meanwhile.
+    async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
+        let takes_rounds = !transaction.coordinated.is_empty();
+        let renew = async {
+            let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a lost lease
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            done = transaction.run() => done.map(drop),
+            never = renew, if takes_rounds => never,
+        }
+    }
+
     /// Nobody is to blame: the handler runs again after a moment, which is drawn so that those who raced each
     /// other do not meet again.
     async fn again(self, why: String) -> Option<Again<T>> {
-        let Again { delivery, races } = &self.message;
-        if self.on_conflict == OnConflict::Retry {
+        let Again { delivery, races, last } = &self.message;
+        // A conflict names the version that it found, so the same text means that nothing has changed.
+        if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
             tracing::info!("retrying the message: {why}");
             delivery.settle_shared(Outcome::retry().because(why));
             return None;
@@ -126,7 +166,7 @@ impl<T> Handling<T> {
             return None;
         }
         let Self { message, .. } = self;
-        Some(Again { races: message.races + 1, ..message })
+        Some(Again { races: message.races + 1, last: why, ..message })
     }
 }
 

@@ -3,8 +3,9 @@
 use std::any::Any;
 use std::fmt::Display;
 
+use crate::commit::LENGTH_BELOW;
 use crate::consumer::Outcome;
-use crate::error::{Error, Unmet};
+use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
 /// The result of handling a message. Handlers can return any type that converts to it:
@@ -16,8 +17,9 @@ use crate::transaction::Transaction;
 /// | [`Transaction`] | Committed with the acknowledgement; if rejected, the message is retried. |
 /// | `Result<_, E>` | `Ok`: as above. `Err`: retried after the backoff, with the error as the reason. |
 ///
-/// A transaction conflict or an unavailable leader does not count as a failure: the handler runs again. This
-/// includes an `Err` that holds such an [`Error`], directly or as a `Box<dyn std::error::Error>` with or
+/// After a transaction conflict or without a leader, the handler runs again and no attempt is counted. A
+/// conflict that repeats although nothing changed is a failure. [Backpressure](Error::is_backpressure) waits.
+/// This includes an `Err` that holds such an [`Error`], directly or as a `Box<dyn std::error::Error>` with or
 /// without `Send + Sync`.
 ///
 /// ```
@@ -50,6 +52,32 @@ pub enum Handled {
     Again(String),
 }
 
+/// Marks the reason of an [`Handled::Again`] that is a conflict.
+pub(super) const CONFLICT: &str = "Conflict: ";
+
+impl Handled {
+    /// Runs the handler again, like [`Handled::Again`]. If the next run gives the same description, nothing
+    /// has changed, and the message fails with it.
+    pub fn conflict(description: impl Display) -> Self {
+        Self::Again(format!("{CONFLICT}{description}"))
+    }
+
+    /// Postpones the message for a second without counting an attempt, and logs why.
+    pub fn backpressure(description: impl Display) -> Self {
+        tracing::warn!("message postponed because of backpressure: {description}");
+        Self::Settle(Outcome::snooze(std::time::Duration::from_secs(1)))
+    }
+
+    /// What an error means that was not the handler's fault.
+    pub(super) fn of_transient(error: &Error, description: impl Display) -> Option<Self> {
+        match error {
+            _ if error.is_backpressure() => Some(Self::backpressure(description)),
+            Error::NoLeader { .. } => Some(Self::Again(description.to_string())),
+            _ => is_nobodys_fault(error).then(|| Self::conflict(description)),
+        }
+    }
+}
+
 impl From<()> for Handled {
     fn from((): ()) -> Self {
         Self::Settle(Outcome::Ack)
@@ -73,11 +101,22 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
         match result {
             Ok(handled) => handled.into(),
             // The alternate form of some errors tells their causes, too.
-            Err(error) if of_client(&error).is_some_and(is_nobodys_fault) => {
-                Self::Again(format!("{error:#}"))
+            Err(error) => {
+                let description = format!("{error:#}");
+                let transient = of_client(&error).and_then(|error| Self::of_transient(error, &description));
+                transient.unwrap_or(Self::Fail(description))
             }
-            Err(error) => Self::Fail(format!("{error:#}")),
         }
+    }
+}
+
+impl Error {
+    /// Whether a queue, a quota or the disk is full, or a [`Transaction::require_length_below`] is not met.
+    /// Nothing was applied, and the same request succeeds once there is room.
+    pub fn is_backpressure(&self) -> bool {
+        let Self::Refused(refusal) = self else { return false };
+        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace)
+            || refusal.details.get(LENGTH_BELOW.0) == Some(LENGTH_BELOW.1)
     }
 }
 

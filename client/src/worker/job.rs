@@ -3,11 +3,14 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Serialize;
 
-use crate::consumer::Delivery;
+use super::handled::Handled;
+use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
+use crate::error::Error;
 use crate::transaction::Transaction;
 
 /// A delivery passed to a handler. The handler's return value settles it. Cheap to clone.
@@ -25,17 +28,44 @@ use crate::transaction::Transaction;
 pub struct Job<T> {
     delivery: Arc<Delivery<T>>,
     core: Core,
+    forgotten: Arc<AtomicBool>,
 }
 
 impl<T> Job<T> {
     pub(crate) fn new(delivery: Arc<Delivery<T>>, core: Core) -> Self {
-        Self { delivery, core }
+        Self { delivery, core, forgotten: Arc::default() }
+    }
+
+    /// Turns the acknowledgement into a failure if the handler dropped a transaction of this job.
+    pub(super) fn checked(&self, handled: Handled) -> Handled {
+        match handled {
+            Handled::Settle(Outcome::Ack) if self.forgotten.load(Ordering::Relaxed) => Handled::Fail(
+                "the handler built a transaction but did not return, commit or abandon it".into(),
+            ),
+            handled => handled,
+        }
+    }
+
+    /// Builds a transaction that acknowledges this message with a result, for the handler to return. See
+    /// [`Transaction::ack_with_result`].
+    pub fn result(&self, result: &impl Serialize) -> Transaction {
+        self.transaction().ack_with_result(&self.delivery, result)
+    }
+
+    /// Reports how far the handler is; see [`Client::report_progress`](crate::Client::report_progress).
+    ///
+    /// # Errors
+    /// The same as there.
+    pub async fn progress(&self, progress: &impl Serialize) -> Result<(), Error> {
+        self.client().report_progress(&self.delivery, progress).await
     }
 
     /// Starts building a transaction. If the handler returns it, it commits together with this message's
     /// acknowledgement.
     pub fn transaction(&self) -> Transaction {
-        Transaction::new(self.core.clone())
+        let mut transaction = Transaction::new(self.core.clone());
+        transaction.forgotten = Some(self.forgotten.clone());
+        transaction
     }
 
     /// Builds a transaction that replies to this message, for the handler to return. See
@@ -59,7 +89,7 @@ impl<T> Deref for Job<T> {
 
 impl<T> Clone for Job<T> {
     fn clone(&self) -> Self {
-        Self { delivery: self.delivery.clone(), core: self.core.clone() }
+        Self { delivery: self.delivery.clone(), core: self.core.clone(), forgotten: self.forgotten.clone() }
     }
 }
 

@@ -36,7 +36,8 @@ pub enum OnUndecodable {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnConflict {
     /// Reruns the handler after a short random delay so that it reads current data, without counting an
-    /// attempt. After 20 consecutive conflicts, the message is postponed for one second.
+    /// attempt. After 20 consecutive conflicts, the message is postponed for one second. The same conflict
+    /// twice in a row means that nothing changed, and counts as a failure.
     #[default]
     RunAgain,
     /// Retries the message after the backoff, which counts an attempt.

@@ -145,7 +145,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     {
         let lane = self.running.lanes.occupy(&delivery.meta.key);
         delivery.excuse(); // it is settled, or its lease is lost
-        self.handle(Again { delivery: Arc::new(delivery), races: 0 }, lane, handler);
+        self.handle(Again::first(Arc::new(delivery)), lane, handler);
     }
 
     /// Runs the handler for a message, the first time or after a lost race.
@@ -187,10 +187,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let job = Job::new(delivery.clone(), self.core.clone());
-        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(job))));
+        let work = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| handler(job.clone()))));
         let work = in_context(context, async move {
             match work {
-                Ok(work) => work.await.into(),
+                Ok(work) => job.checked(work.await.into()),
                 Err(panic) => resume_unwind(panic), // as if it came a moment later
             }
         });

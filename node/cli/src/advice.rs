@@ -59,6 +59,9 @@ pub(super) fn adapted(mut failure: Failure, typed: &Typed<'_>) -> Failure {
         Some("INVALID") if typed.subcommand == ["trace"] && failure.details.get("field") == Some("trace_bytes") => {
             typed.queue().map(quoted).map(|queue| format!("enable tracing: `quorate queue update {queue} --trace 64MiB`"))
         }
+        Some("INVALID") if typed.subcommand.first().is_some_and(|verb| *verb == "message") && failure.details.get("field") == Some("keep_status_ms") => {
+            typed.queue().map(quoted).map(|queue| format!("keep statuses: `quorate queue update {queue} --keep-status 1d`, or `quorate sub update`"))
+        }
         Some("INVALID") => failure.details.get("field").and_then(|field| {
             let help = format!("see `quorate {} --help` for valid values", typed.subcommand.join(" "));
             let range = range(field, &failure.details).unwrap_or_default();

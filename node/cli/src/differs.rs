@@ -26,6 +26,10 @@ pub(super) fn told(mut failure: Failure, asked: Value, there: Value) -> Failure 
     let each = names
         .iter()
         .map(|name| format!("it has {name}={} (you asked for {})", value(&there, name), value(&asked, name)));
+    // The server has listed the names alone.
+    if let (Some((said, _)), Some(reason)) = (failure.what.split_once(" settings ("), &failure.reason) {
+        failure.what = format!("{said} settings ({reason})");
+    }
     failure.ask(&each.collect::<Vec<_>>().join("; "));
     let facts = failure.details.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     failure.details = facts.chain([(SETTINGS.to_owned(), names.join(" "))]).collect();

@@ -139,7 +139,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             for Binding { target, key, .. } in topology.stopped_bindings(&exchange).await? {
                 super::output::warn(&format!(
                     "the binding to {target:?} with the key {key:?} is stopped: no user who declared it has the \
-                     permissions for it; restore the grant, or bind it again as another user"
+                     permissions for it; bind it again as a user who has them, or restore an owner's grant"
                 ));
             }
             Ok(())

@@ -107,7 +107,32 @@ fn text(obstacle: &Obstacle, Watched { queue, sub, .. }: &Watched) -> String {
             who(consumer),
             rfc3339(*until_ms)
         ),
+        other => of_limit(other),
+    }
+}
+
+fn of_limit(obstacle: &Obstacle) -> String {
+    match obstacle {
+        Obstacle::RateLimit { header, tenant, until_ms, messages } => format!(
+            "the rate limit{} is reached until {}; waiting: {messages}",
+            of_tenant(header, tenant),
+            rfc3339(*until_ms)
+        ),
+        Obstacle::ConcurrencyLimit { header, tenant, limit, messages } => {
+            format!(
+                "the concurrency limit of {limit}{} is reached; waiting: {messages}",
+                of_tenant(header, tenant)
+            )
+        }
         _ => "blocked for a reason that this version of quorate does not recognize".into(),
+    }
+}
+
+fn of_tenant(header: &str, tenant: &[u8]) -> String {
+    match (printable(header.as_bytes(), 128), tenant) {
+        (header, _) if header.is_empty() => header,
+        (header, []) => format!(" for messages without the header {header}"),
+        (header, tenant) => format!(" for {header}={}", printable(tenant, 64)),
     }
 }
 
@@ -115,11 +140,8 @@ fn since(ms: u64) -> String {
     if ms == 0 { String::new() } else { format!(" since {}", rfc3339(ms)) }
 }
 
-/// Its kind, and what there is of position, key, consumer, times and count.
-fn to_json(obstacle: &Obstacle) -> Value {
-    let mut object = Map::new();
-    let mut put = |name: &str, value: Value| object.insert(name.into(), value);
-    let (kind, count) = match obstacle {
+fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
+    match obstacle {
         Obstacle::Paused { .. } => ("paused", 0),
         Obstacle::NoConsumer { .. } => ("no_consumer", 0),
         Obstacle::Away { messages, .. } => ("away", *messages),
@@ -136,8 +158,16 @@ fn to_json(obstacle: &Obstacle) -> Value {
         Obstacle::Failed { messages } => ("failed", *messages),
         Obstacle::Parked { messages } => ("parked", *messages),
         Obstacle::Leased { messages, .. } => ("leased", *messages),
+        Obstacle::RateLimit { messages, .. } => ("rate_limit", *messages),
+        Obstacle::ConcurrencyLimit { messages, .. } => ("concurrency_limit", *messages),
         _ => ("unspecified", 0),
-    };
+    }
+}
+
+/// Its kind, and what there is of position, key, consumer, times and count.
+fn to_json(obstacle: &Obstacle) -> Value {
+    let (mut object, (kind, count)) = (Map::new(), kind_and_count(obstacle));
+    let mut put = |name: &str, value: Value| object.insert(name.into(), value);
     put("kind", kind.into());
     if count > 0 {
         put("count", count.into());
@@ -163,11 +193,22 @@ fn to_json(obstacle: &Obstacle) -> Value {
     }
     if let Obstacle::Retrying { until_ms, .. }
     | Obstacle::Held { until_ms, .. }
+    | Obstacle::RateLimit { until_ms, .. }
     | Obstacle::Leased { until_ms, .. } = obstacle
     {
         put("until", rfc3339(*until_ms).into());
     }
+    if let Obstacle::ConcurrencyLimit { limit, .. } = obstacle {
+        put("limit", (*limit).into());
+    }
+    if let Obstacle::RateLimit { header, .. } | Obstacle::ConcurrencyLimit { header, .. } = obstacle
+        && !header.is_empty()
+    {
+        put("header", header.as_str().into());
+    }
     if let Obstacle::Retrying { key, .. }
+    | Obstacle::RateLimit { tenant: key, .. }
+    | Obstacle::ConcurrencyLimit { tenant: key, .. }
     | Obstacle::Blocked { key, .. }
     | Obstacle::KeyParked { key, .. }
     | Obstacle::Held { key, .. } = obstacle

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "Messages",
         &[
             "publish", "route", "schedule", "receive", "request", "peek", "read", "copy", "trace", "parked",
-            "delayed", "transact", "kv",
+            "message", "delayed", "transact", "kv",
         ],
     ),
     (

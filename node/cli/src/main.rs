@@ -38,6 +38,7 @@ mod inspect;
 mod json;
 mod kv;
 mod man;
+mod message;
 mod namespace;
 mod options;
 mod output;
@@ -171,6 +172,17 @@ Examples:
 "
     )]
     Parked(parked::Cmd),
+    /// Show the status of a message by its id, or cancel it.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  Show what happened to a message, and cancel it:
+    quorate message status orders remind-8
+    quorate message cancel orders remind-8
+"
+    )]
+    Message(message::Cmd),
     /// Cancel or reschedule delayed messages.
     #[command(
         subcommand,
@@ -398,6 +410,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Consumers(args) => consumers::run(args).await,
         Cmd::Producers(args) => producers::run(args).await,
         Cmd::Parked(subcommand) => parked::run(subcommand).await,
+        Cmd::Message(subcommand) => message::run(subcommand).await,
         Cmd::Delayed(subcommand) => delayed::run(subcommand).await,
         Cmd::Publish(args) => Box::pin(publish::run(args)).await,
         Cmd::Exchange(subcommand) => Box::pin(exchange::run(subcommand)).await,

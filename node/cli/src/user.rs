@@ -119,7 +119,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     "Its bindings, dead-letter and alternate exchanges keep working with its last grants"
                 }
                 true => {
-                    "You now own that user's bindings, dead-letter and alternate exchanges, so they keep working"
+                    "You now own that user's bindings, dead-letter and alternate exchanges. Those that \
+                     worked keep working; stopped ones must be declared again"
                 }
                 false => {
                     "So do bindings, dead-letter and alternate exchanges that no other user has declared"

@@ -7,6 +7,11 @@ pub fn key_hash(key: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(key.as_bytes())
 }
 
+/// Stands for a message's id in [`Effect::StatusChanged`].
+pub fn id_hash(id: &str) -> u64 {
+    crate::tables::hash::id_of(id) as u64
+}
+
 /// `count` consecutive messages leased to one consumer with consecutive tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Lease {
@@ -60,6 +65,11 @@ pub enum Effect {
         namespace: u32,
         /// [`key_hash`] of the key.
         key: u64,
+    },
+    /// A message whose subscription keeps statuses has finished, was parked, or has new progress.
+    StatusChanged {
+        /// [`id_hash`] of its id.
+        id: u64,
     },
     /// The session is over: close its stream.
     Ended {

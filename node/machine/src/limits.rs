@@ -77,6 +77,8 @@ pub const OUTBOX_RETRY_MS_MIN: u64 = 20;
 pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
 /// A queue with more outboxes than this waits longer in proportion, which bounds the rate of its retries.
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
+/// Header names by which the waiting dead letters of one queue are kept apart.
+pub const CLASS_HEADERS_MAX: usize = 64;
 /// How long the automatic deletion of a queue is postponed while it has pending copies.
 pub const DELETION_RETRY_MS: u64 = 1000;
 

@@ -71,6 +71,9 @@ fn create<S: Store>(
 pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), StoreError> {
     if let Some(queue) = tx.find_queue(key::source_of_outbox(place)?)? {
         queue.outboxes = queue.outboxes.saturating_sub(1);
+        if queue.outboxes == 0 {
+            queue.class_headers.clear();
+        }
     }
     tx.rows.delete(place)
 }

@@ -117,6 +117,16 @@ pub enum Refusal {
     /// A subscription of that name exists with other settings.
     #[error("subscription {0:?} already exists with different settings")]
     SubscriptionExists(String),
+    /// Either of those two, after a node has compared the settings.
+    #[error("{} {name:?} already exists with different settings ({settings})", if *is_queue { "queue" } else { "subscription" })]
+    SettingsDiffer {
+        /// Otherwise it is a subscription.
+        is_queue: bool,
+        /// Its name.
+        name: String,
+        /// The names of the settings that differ.
+        settings: String,
+    },
     /// No such user.
     #[error("user {0:?} does not exist")]
     UnknownUser(String),

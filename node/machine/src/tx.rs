@@ -38,6 +38,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Acknowledgements and publishes that were answered, and are not written yet.
     pub(crate) deferred: Deferred,
     pub(crate) receipts: Receipts,
+    /// The tenants whose rows in `Table::Unthrottled` may be out of date.
+    pub(crate) tenants: BTreeSet<(SubId, u64)>,
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
     /// See [`Tx::has_unsent`].
@@ -91,6 +93,7 @@ impl<'a, S: Store> Tx<'a, S> {
             due_outboxes: Vec::new(),
             deferred: Deferred::default(),
             receipts: Receipts::default(),
+            tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
             some_unsent: None,
             numbers_from: None,

@@ -54,7 +54,7 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         + if is_routed { INCREMENTAL / 4 } else { 0 }
         + taken
         + publishes
-        + command.put.len() as u64 * PUT_ROWS
+        + (command.put.len() + command.reports.len()) as u64 * PUT_ROWS
         + command.require.len() as u64 * REQUIRE_ROWS
 }
 

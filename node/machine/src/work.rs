@@ -61,6 +61,10 @@ pub enum Kind {
     Unused,
     /// The outbox that `first` names is due; [`Kind::Retried`] follows after the commands.
     Outbox,
+    /// The status of a finished message expires.
+    Status,
+    /// The rate limit of the tenant that `first` names allows a delivery again, or its burst is whole again.
+    Refill,
     /// Parked messages were redriven or discarded, those of so many that the selector names. Of a command, or
     /// of the job before it.
     Unparked,
@@ -105,6 +109,14 @@ pub enum Kind {
 /// The number of a key in steps.
 pub fn number_of_key(key: &[u8]) -> u64 {
     hash::lane_of(key)
+}
+
+/// The number of the one tenant of a subscription whose limits are not per header.
+pub const WHOLE_SUBSCRIPTION: u64 = 1;
+
+/// The number of a tenant in steps, from a header's name and value.
+pub fn number_of_tenant(name: &str, value: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot_with_seed(hash::lane_of(name.as_bytes()), value) >> 1 | 2
 }
 
 /// What has been done, and the most that may be.

@@ -353,8 +353,8 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::QuotaReached { .. } => Reason::QuotaReached,
         Refusal::UnknownQueue(_) => Reason::UnknownQueue,
         Refusal::UnknownSubscription(_) => Reason::UnknownSubscription,
-        Refusal::QueueExists(_) => Reason::QueueExists,
-        Refusal::SubscriptionExists(_) => Reason::SubscriptionExists,
+        Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => Reason::QueueExists,
+        Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => Reason::SubscriptionExists,
         Refusal::UnknownUser(_) | Refusal::UnknownToken(_) => Reason::UnknownUser,
         Refusal::UserExists(_) => Reason::UserExists,
         Refusal::LastAdmin => Reason::LastAdmin,
@@ -389,6 +389,9 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::NamespaceInUse { queues, keys } => facts([("queues", queues), ("keys", keys)]),
         Refusal::QuotaReached { what, limit } => facts([("what", what), ("limit", limit)]),
         Refusal::UnknownQueue(name) | Refusal::QueueExists(name) => facts([("queue", name)]),
+        Refusal::SettingsDiffer { is_queue, name, .. } => {
+            facts([(if *is_queue { "queue" } else { "subscription" }, name)])
+        }
         Refusal::UnknownSubscription(name) | Refusal::SubscriptionExists(name) => {
             facts([("subscription", name)])
         }

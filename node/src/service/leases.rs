@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::BoxFuture;
 use quorate_machine::command::{Detach, Permission, Settle};
 use quorate_machine::limits::SETTLE_RANGES_MAX;
 use quorate_machine::read::{self, ReadError};
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::access::{Need, Subject};
 use super::error::CommandError;
 use super::settle::{Range, at_most, settle};
+use super::transactions::Transaction;
 use super::{Context, Service, reply};
 use crate::shards::delivery::one_shot;
 
@@ -33,6 +35,9 @@ impl Service {
         let need = Need::To(Permission::Consume, Subject::Queue(source.0));
         context.permit(need)?;
         check(&leases)?;
+        if leases.iter().any(|lease| lease.report.is_some()) {
+            return self.settle_singly(context, source, leases).await;
+        }
         let (shard, since) = (self.shard(context)?, Instant::now());
         let look = |state: &StateReader<'_>| -> Result<Vec<_>, ReadError> {
             let holder = |one: &Range| {
@@ -70,6 +75,32 @@ impl Service {
             result_at(settled, lease.first_position)
         };
         Ok(holders.iter().zip(&leases).map(result).collect())
+    }
+
+    /// Only a transaction carries a result or progress, and it fails as a whole, so each such lease gets one.
+    fn settle_singly<'a>(
+        &'a self,
+        context: &'a Context,
+        source: (&'a str, &'a str),
+        leases: Vec<Range>,
+    ) -> BoxFuture<'a, Result<Vec<LeaseResult>, CommandError>> {
+        let settle = move |lease: Range| async move {
+            let Some(bytes) = lease.report.as_ref().map(|report| report.len()) else {
+                return Ok(self.settle_leases(context, source, vec![lease]).await?.remove(0));
+            };
+            let settle = vec![(source.0.into(), source.1.into(), lease)];
+            match self
+                .transact_once(context, Transaction { settle, bytes, ..Transaction::default() }, None)
+                .await
+            {
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) => {
+                    Ok(Err(Refusal::StaleLease))
+                }
+                Err(CommandError::Refused(refusal)) => Ok(Err(refusal)),
+                done => done.map(|_| Ok(None)),
+            }
+        };
+        Box::pin(futures::future::try_join_all(leases.into_iter().map(settle)))
     }
 
     /// The consumers that hold a transaction's leases, as far as this node knows.

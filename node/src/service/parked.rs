@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_machine::command::{Action, Permission, Selector, Unpark};
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{Peeked, State};
+use quorate_terms::failure::kind_of;
 
 use super::access::{Need, Subject};
 use super::error::{CommandError, QueryError};
@@ -41,11 +42,16 @@ fn parked(search: Search) -> Search {
 }
 
 impl Service {
-    /// Groups parked messages by reason.
+    /// Groups parked messages by reason, or by the [kind](kind_of) of their reason.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn parked_groups(&self, context: &Context, search: Search) -> Result<Groups, QueryError> {
+    pub async fn parked_groups(
+        &self,
+        context: &Context,
+        search: Search,
+        by_kind: bool,
+    ) -> Result<Groups, QueryError> {
         let mut found = Groups::default();
         let count = |peeked: Peeked, _| {
             if peeked.with_key {
@@ -53,7 +59,9 @@ impl Service {
                 return true;
             }
             let first = Group { first_position: peeked.position, ..Group::default() };
-            let group = found.by_reason.entry(last_reason(&peeked).into()).or_insert(first);
+            let reason = last_reason(&peeked);
+            let group =
+                found.by_reason.entry(if by_kind { kind_of(reason) } else { reason.into() }).or_insert(first);
             group.messages += 1;
             group.last_failed_ms =
                 group.last_failed_ms.max(peeked.failures.last().map_or(0, |it| it.time_ms));

@@ -1,8 +1,12 @@
 //! Queue management, and linearizable reads of queue contents and statistics.
 
-use quorate_machine::command::{CreateQueue, DeleteQueue, Permission, Purge, Reschedule, UpdateQueue};
+use quorate_machine::command::{
+    CreateQueue, DeleteQueue, Filter, Forward, Permission, Purge, QueueSettings, Reschedule, Settings,
+    UpdateQueue,
+};
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, Peeked, ProducerInfo, QueueInfo, ReadError, Stat, State, Trace, Warning};
+use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
 use quorate_machine::tables::Blocked;
 use quorate_storage::state::StateReader;
@@ -43,12 +47,41 @@ impl Service {
         let command = CreateQueue { namespace: context.namespace().into(), ..command };
         self.check_room_for_queue(context, &command.name)?;
         let (name, filter, routes) = (command.name.clone(), command.filter.clone(), command.routes.clone());
-        let forward = command.forward.clone();
-        let done = self.propose(context, command).await?;
+        let CreateQueue { forward, settings, queue: own, .. } = command.clone();
+        let done = self.propose(context, command).await.map_err(|error| {
+            self.with_differences(
+                context,
+                error,
+                (&name, ""),
+                Some(&own),
+                (&settings, filter.as_ref(), &forward),
+            )
+        })?;
         let (settings, created_at_ms) = (Some((done.settings, filter, forward)), done.created_at_ms);
         let queue =
             QueueInfo { name, settings, created_at_ms, queue: done.queue, revision: 1, routes, stat: None };
         Ok((queue, done.created))
+    }
+
+    /// Adds to the refusal of an existing queue or subscription which of its settings differ.
+    pub(super) fn with_differences(
+        &self,
+        context: &Context,
+        error: CommandError,
+        source: (&str, &str),
+        own: Option<&QueueSettings>,
+        delivery: (&Settings, Option<&Filter>, &Forward),
+    ) -> CommandError {
+        if let CommandError::Refused(Refusal::QueueExists(name) | Refusal::SubscriptionExists(name)) = &error
+            && let Ok(shard) = self.shard(context)
+            && let Ok(names) =
+                read::differences(&shard.state().read(), context.namespace(), source, own, delivery)
+            && !names.is_empty()
+        {
+            let (is_queue, name, settings) = (own.is_some(), name.clone(), names.join(", "));
+            return Refusal::SettingsDiffer { is_queue, name, settings }.into();
+        }
+        error
     }
 
     /// Queues by name, those for which whoever asks has any permission, and whether there are more.
@@ -227,7 +260,7 @@ fn describe(queue: &str, warning: &Warning) -> String {
         Warning::RouteStopped(route) => format!("the route {route} to {queue} is stopped: {STOPPED}"),
         Warning::BindingStopped(from) => format!(
             "a binding from the exchange {from:?} to {queue} is stopped: no user who declared it has the \
-             permissions for it; restore the grant, or bind it again as another user"
+             permissions for it; bind it again as a user who has them, or restore an owner's grant"
         ),
         Warning::DeadLetterStopped(to) => format!(
             "the dead-letter exchange {to:?} of {queue} is stopped, so dead letters wait: no user who declared \
@@ -245,14 +278,16 @@ fn describe(queue: &str, warning: &Warning) -> String {
                 }
                 Blocked::Unsuitable => "it retains the latest message per key, and they have no key",
                 Blocked::Unroutable => {
-                    "the exchange does not exist, or no working binding or queue matches; declare and bind it"
+                    "the exchange does not exist, no binding or queue matches, or the binding's owner lacks a \
+                     permission; declare and bind it, or restore the grant"
                 }
             };
             format!("{queue} has pending copies for the {to}: {count}. They are retried, but {why}")
         }
         Warning::CopiesDropped(count) => format!(
             "{queue} has dropped dead letters: {count}. They matched no binding and x-dead-letter-strategy is \
-             not at-least-once, or they formed a cycle"
+             not at-least-once, or they formed a cycle, or they were extra copies for a stopped binding that was \
+             removed"
         ),
     }
 }

@@ -88,7 +88,7 @@ reasons! {
     /// The change would leave the cluster without an administrator.
     LastAdmin = "LAST_ADMIN", false, "first create another administrator with a password or a non-expiring token";
     /// A queue of that name exists with other settings.
-    QueueExists = "QUEUE_EXISTS", false, "choose another name, or delete the queue first";
+    QueueExists = "QUEUE_EXISTS", false, "update the queue or its subscription instead, or choose another name";
     /// A subscription of that name exists with other settings.
     SubscriptionExists = "SUBSCRIPTION_EXISTS", false, "choose another name, or update the subscription";
     /// The settings were changed since they were read.

@@ -8,6 +8,7 @@ use quorate_machine::message::Message;
 use quorate_machine::read::{self, Peeked, State};
 use quorate_machine::{check_filter, filter_takes};
 use quorate_storage::state::StateReader;
+use quorate_terms::failure::kind_of;
 
 use super::access::{Need, Subject};
 use super::error::QueryError;
@@ -30,8 +31,18 @@ pub struct Search {
     pub selector: Selector,
     /// The last failure's reason; empty for a message without one.
     pub reason: Option<String>,
-    /// Text in the body.
+    /// The [kind](kind_of) of that reason.
+    pub kind: Option<String>,
+    /// Text in the body. JSON strings also match without their escapes.
     pub contains: String,
+    /// The message's id.
+    pub id: Option<String>,
+    /// The id, the key, a header's value, or text in the body.
+    pub text: String,
+    /// Unless empty, one of these positions.
+    pub positions: Vec<u64>,
+    /// Scans from the last position backwards.
+    pub newest_first: bool,
     /// Where an earlier call said to continue.
     pub resume: u64,
 }
@@ -39,7 +50,7 @@ pub struct Search {
 /// Messages that were found.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Found {
-    /// By position. Each is decoded, and its encoded form is left empty.
+    /// In the order of the scan. Each is decoded, and its encoded form is left empty.
     pub messages: Vec<(Peeked, Message)>,
     /// The position to continue from; 0 at the end.
     pub next: u64,
@@ -56,8 +67,42 @@ impl Search {
         key.as_ref().is_none_or(|key| *key == message.key)
             && filter.as_ref().is_none_or(|filter| filter_takes(filter, message))
             && self.reason.as_ref().is_none_or(|reason| !peeked.with_key && reason == last_reason(peeked))
-            && (self.contains.is_empty() || String::from_utf8_lossy(&message.body).contains(&self.contains))
+            && self.kind.as_ref().is_none_or(|kind| !peeked.with_key && *kind == kind_of(last_reason(peeked)))
+            && self.id.as_ref().is_none_or(|id| *id == message.id)
+            && (self.positions.is_empty() || self.positions.contains(&peeked.position))
+            && contains(&message.body, &self.contains)
+            && (message.id == self.text
+                || message.key == self.text
+                || message.headers.iter().any(|header| header.value == self.text)
+                || contains(&message.body, &self.text))
     }
+
+    /// Passes on one message if it matches. Returns whether the scan goes on.
+    fn visit(
+        &self,
+        mut peeked: Peeked,
+        each: impl FnOnce(Peeked, Message) -> bool,
+    ) -> Result<bool, QueryError> {
+        let message = Message::decode(std::mem::take(&mut peeked.message))
+            .map_err(|e| QueryError::Internal(format!("failed to decode a stored message: {e}")))?;
+        Ok(!self.matches(&peeked, &message) || each(peeked, message))
+    }
+}
+
+/// Decodes one JSON string at a time, because a whole parsed body can take many times its size.
+fn contains(body: &[u8], text: &str) -> bool {
+    if text.is_empty() || String::from_utf8_lossy(body).contains(text) {
+        return true;
+    }
+    let mut rest = if body.contains(&b'\\') { body } else { &[] };
+    while let Some(quote) = rest.iter().position(|byte| *byte == b'"') {
+        let mut strings = serde_json::Deserializer::from_slice(&rest[quote..]).into_iter::<String>();
+        match strings.next() {
+            Some(Ok(string)) if !string.contains(text) => rest = &rest[quote + strings.byte_offset()..],
+            found => return matches!(found, Some(Ok(_))),
+        }
+    }
+    false
 }
 
 impl Service {
@@ -83,7 +128,21 @@ impl Service {
             messages.push((peeked, Message::decode(encoded).unwrap_or_default()));
             messages.len() < count as usize && bytes < PEEK_BYTES_MAX
         };
-        let next = self.scan(context, (search, count), collect).await?;
+        let mut search = search.clone();
+        // An unfinished message is found by its id however long the queue is.
+        if let Some(id) = search.id.as_ref().filter(|id| !id.is_empty() && search.resume == 0)
+            && let (Some(status), _) =
+                self.message_status(context, (&search.queue, &search.subscription), id, 0).await?
+            && status.finished.is_none()
+            && (search.selector.from_position, search.selector.to_position) == (0, 0)
+        {
+            let position = status.message.position;
+            (search.selector.from_position, search.selector.to_position) = (position, position);
+        }
+        let next = match search.newest_first {
+            true => self.scan_backwards(context, &search, collect).await?,
+            false => self.scan(context, (&search, count), collect).await?,
+        };
         Ok(Found { messages, next })
     }
 
@@ -95,22 +154,14 @@ impl Service {
         mut each: impl FnMut(Peeked, Message) -> bool,
     ) -> Result<u64, QueryError> {
         check_filter(search.selector.filter.as_ref())?;
-        let need = Need::To(Permission::Peek, Subject::Queue(&search.queue));
-        let source = (&*search.queue, &*search.subscription);
-        let is_wanted = |state| search.states.is_empty() || search.states.contains(&state);
         let last = if search.selector.to_position == 0 { u64::MAX } else { search.selector.to_position };
         let mut from = search.selector.from_position.max(search.resume);
         for _ in 0..PAGES_MAX {
-            let look = |state: &StateReader<'_>| {
-                read::peek_where(state, context.namespace(), source, (from, page_size), is_wanted)
-            };
-            let ((page, next), _) = self.query(context, [need], look).await?;
+            let (page, next) = self.page(context, search, (from, page_size)).await?;
             let mut page = page.into_iter().take_while(|one| one.position <= last);
             let next = if next > last { 0 } else { next };
-            while let Some(mut peeked) = page.next() {
-                let message = Message::decode(std::mem::take(&mut peeked.message))
-                    .map_err(|e| QueryError::Internal(format!("failed to decode a stored message: {e}")))?;
-                if search.matches(&peeked, &message) && !each(peeked, message) {
+            while let Some(peeked) = page.next() {
+                if !search.visit(peeked, &mut each)? {
                     return Ok(page.next().map_or(next, |following| following.position));
                 }
             }
@@ -120,5 +171,62 @@ impl Service {
             (from, page_size) = (next, PAGE_MAX);
         }
         Ok(from)
+    }
+
+    /// The same from the end. Each read covers a window of positions, which grows while it fits in one page.
+    async fn scan_backwards(
+        &self,
+        context: &Context,
+        search: &Search,
+        mut each: impl FnMut(Peeked, Message) -> bool,
+    ) -> Result<u64, QueryError> {
+        check_filter(search.selector.filter.as_ref())?;
+        let look = |state: &StateReader<'_>| {
+            read::stat(state, context.namespace(), &search.queue, &search.subscription)
+        };
+        let (stat, _) =
+            self.query(context, [Need::To(Permission::Peek, Subject::Queue(&search.queue))], look).await?;
+        let bounds = [search.selector.to_position, search.resume].into_iter().filter(|bound| *bound != 0);
+        let mut last = bounds.fold(stat.last_position, u64::min);
+        let (first, mut window) = (search.selector.from_position.max(1), u64::from(PAGE_MAX));
+        for _ in 0..2 * PAGES_MAX {
+            if last < first {
+                break;
+            }
+            let from = last.saturating_sub(window - 1).max(first);
+            let (page, next) =
+                self.page(context, search, (from, (last - from + 1).min(PAGE_MAX.into()) as u32)).await?;
+            if (1..=last).contains(&next) {
+                window = (window / 2).min(next - from).max(1);
+                continue;
+            }
+            for peeked in page.into_iter().rev().skip_while(|one| one.position > last) {
+                let before = peeked.position - 1;
+                if !search.visit(peeked, &mut each)? {
+                    return Ok(if before < first { 0 } else { before });
+                }
+            }
+            (last, window) = (from - 1, window.saturating_mul(2));
+        }
+        Ok(if last < first { 0 } else { last })
+    }
+
+    async fn page(
+        &self,
+        context: &Context,
+        search: &Search,
+        page: (u64, u32),
+    ) -> Result<(Vec<Peeked>, u64), QueryError> {
+        let is_wanted = |state| search.states.is_empty() || search.states.contains(&state);
+        let look = |state: &StateReader<'_>| {
+            read::peek_where(
+                state,
+                context.namespace(),
+                (&search.queue, &search.subscription),
+                page,
+                is_wanted,
+            )
+        };
+        Ok(self.query(context, [Need::To(Permission::Peek, Subject::Queue(&search.queue))], look).await?.0)
     }
 }

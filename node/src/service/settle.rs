@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_machine::command::{self, Outcome};
 use quorate_machine::limits::{
     REASON_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX, SETTLE_REQUEST_MESSAGES_MAX,
     SETTLE_REQUEST_RANGES_MAX,
 };
 use quorate_machine::reply::Refusal;
+use quorate_terms::failure;
 
 /// What is to become of consecutive messages that a consumer holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,8 +26,10 @@ pub struct Range {
     /// With [`Outcome::Retry`], after how long, and with [`Outcome::Extend`], for how long, in milliseconds;
     /// 0: as the subscription has it.
     pub delay_ms: u64,
-    /// With [`Outcome::Retry`] and [`Outcome::Park`]: why.
+    /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack trace.
     pub reason: String,
+    /// In a transaction: the result that comes with [`Outcome::Ack`], or the progress with [`Outcome::Extend`].
+    pub report: Option<Bytes>,
 }
 
 /// A settle of a consumer. Its ranges share the reasons that they have in common.
@@ -91,7 +95,7 @@ pub(super) fn at_most(field: &'static str, found: usize, limit: usize) -> Result
 
 /// A range with the number of its reason.
 pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::SettleRange {
-    let Range { first_position, count, first_token, outcome, delay_ms, reason } = range;
+    let Range { first_position, count, first_token, outcome, delay_ms, reason, report: _ } = range;
     let (outcome, reason) = (outcome.into(), reasons.number(reason));
     command::SettleRange { first_position, count, first_token, outcome, delay_ms, reason }
 }
@@ -100,19 +104,23 @@ pub(super) fn with_number(range: Range, reasons: &mut Reasons) -> command::Settl
 pub(super) struct Reasons {
     numbers: BTreeMap<String, u32>,
     are_kept: bool,
+    /// Entries before format version 6 have no stack traces.
+    pub(super) keeps_stacks: bool,
 }
 
 impl Reasons {
     /// None yet. Those that are not kept are forgotten as they come.
     pub(super) fn new(are_kept: bool) -> Self {
-        Self { numbers: BTreeMap::new(), are_kept }
+        Self { numbers: BTreeMap::new(), are_kept, keeps_stacks: true }
     }
 
     /// The number of a reason, counted from 1; 0 if there is none.
-    fn number(&mut self, reason: String) -> u32 {
-        if reason.len() > REASON_BYTES_MAX {
+    fn number(&mut self, mut reason: String) -> u32 {
+        let length = failure::split(&reason).0.len();
+        if length > REASON_BYTES_MAX {
             return command::SettleRange::REASON_TOO_LONG;
         }
+        reason.truncate(if self.keeps_stacks { usize::MAX } else { length });
         if reason.is_empty() || !self.are_kept {
             return 0;
         }

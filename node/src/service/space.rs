@@ -24,7 +24,10 @@ impl Service {
     /// For the reasons of failures that ranges give: a message may have kilobytes of them, so they are
     /// something new. Most settles give none, and nobody asks for room.
     pub(super) fn reasons<'a>(&self, shard: &Shard, mut ranges: impl Iterator<Item = &'a Range>) -> Reasons {
-        Reasons::new(ranges.all(|range| range.reason.is_empty()) || self.check_room(shard).is_ok())
+        let mut reasons =
+            Reasons::new(ranges.all(|range| range.reason.is_empty()) || self.check_room(shard).is_ok());
+        reasons.keeps_stacks = shard.replica.written_version() >= quorate_machine::versions::OUTBOXES;
+        reasons
     }
 
     /// [`Self::check_room`] before a queue is made. What exists is answered as ever: whoever consumes may

@@ -1,7 +1,7 @@
 //! Subscription management (create, update, seek, pause, list, delete), and redrive or discard of parked
 //! messages.
 
-use quorate_machine::command::{CreateSub, DeleteSub, Pause, Seek, Unpark, UpdateSub};
+use quorate_machine::command::{CreateSub, DeleteSub, Pause, Seek, SetSubOptions, Unpark, UpdateSub};
 use quorate_machine::read::{self, ConsumerInfo, Obstacle, SubInfo};
 use quorate_machine::reply::{SubCreated, Unparked};
 use quorate_storage::state::StateReader;
@@ -22,7 +22,23 @@ impl Service {
         command: CreateSub,
     ) -> Result<SubCreated, CommandError> {
         self.check_room_for_sub(context, &command.queue, &command.name)?;
-        self.propose(context, CreateSub { namespace: context.namespace().into(), ..command }).await
+        let CreateSub { queue, name, settings, filter, forward, .. } = command.clone();
+        let done =
+            self.propose(context, CreateSub { namespace: context.namespace().into(), ..command }).await;
+        let delivery = (&settings, filter.as_ref(), &forward);
+        done.map_err(|error| self.with_differences(context, error, (&queue, &name), None, delivery))
+    }
+
+    /// Replaces a subscription's limits, and how long it keeps statuses.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn set_sub_options(
+        &self,
+        context: &Context,
+        command: SetSubOptions,
+    ) -> Result<(), CommandError> {
+        self.propose(context, SetSubOptions { namespace: context.namespace().into(), ..command }).await
     }
 
     /// The subscriptions of a queue, with their figures.

@@ -1,9 +1,13 @@
 //! Transactions: check preconditions, then settle, publish and write keys atomically.
 
 use bytes::Bytes;
-use quorate_machine::command::{Cancel, Publish, PublishTo, Put, Require, SettleLease, TakeParked, Transact};
+use quorate_machine::command::{
+    Cancel, Publish, PublishTo, Put, Report, Require, SettleLease, TakeParked, Transact,
+};
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
+use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Transacted};
+use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
 use tokio::time::Instant;
 
@@ -150,6 +154,11 @@ impl Transaction {
         namespace: String,
         mut reasons: Reasons,
     ) -> Result<Transact, Refusal> {
+        let reports = (0..)
+            .zip(&self.settle)
+            .filter_map(|(nth, (.., range))| Some(Report { nth, value: range.report.clone()? }));
+        // No subscription keeps statuses before version 6.
+        let reports = reports.filter(|_| shard.replica.written_version() >= OUTBOXES).collect();
         let settle = self.settle.into_iter().map(|(queue, subscription, range)| {
             let range = with_number(range, &mut reasons);
             SettleLease { queue, subscription, range }
@@ -176,6 +185,7 @@ impl Transaction {
             cancel,
             take_parked,
             tolerance,
+            reports,
         })
     }
 }
@@ -210,7 +220,11 @@ impl Service {
             context.principal().remove_false_user_ids(context.namespace(), messages);
         }
         let shard = self.shard(context)?;
-        if transaction.takes_room() {
+        let keeps_report = |(queue, sub, range): &(String, String, Range)| {
+            let options = || read::sub_options(&shard.state().read(), context.namespace(), queue, sub);
+            range.report.is_some() && options().is_ok_and(|options| options.keep_status_ms != 0)
+        };
+        if transaction.takes_room() || transaction.settle.iter().any(keeps_report) {
             self.check_room(shard)?;
         }
         let since = Instant::now();

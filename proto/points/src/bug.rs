@@ -81,6 +81,10 @@ bugs! {
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
     /// A stopped binding misses the dead letters that another binding takes.
     StoppedBindingSkipped = "stopped-binding-skipped", "P9";
+    /// A rate limit's whole burst is available again as soon as one delivery is.
+    BurstRefilledEarly = "burst-refilled-early", "P12";
+    /// The status of a message says that it was acknowledged, however it left.
+    CancelledShownAsDone = "cancelled-shown-as-done", "P7";
     /// A follower redirects every client, also one that cannot reach the leader.
     FollowerNeverForwards = "follower-never-forwards", "P8";
     /// An open stream goes on after its user has changed.

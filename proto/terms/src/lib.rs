@@ -1,6 +1,7 @@
 //! Definitions shared by clients and nodes outside the wire protocol: limits, naming rules, subject patterns
 //! and histograms. The crate has no dependencies, so any crate may depend on it.
 
+pub mod failure;
 pub mod histogram;
 pub mod limits;
 pub mod names;

@@ -166,6 +166,20 @@ pub const DEATHS_IN_COMPANY: u32 = 2;
 pub const PER_KEY_INFLIGHT_MAX: u32 = 256;
 /// Longest reason of a failure, in bytes.
 pub const REASON_BYTES_MAX: usize = 256;
+/// Longest stack trace of a failure, in bytes.
+pub const STACK_BYTES_MAX: usize = 4096;
+/// Longest progress report of a message, in bytes.
+pub const PROGRESS_BYTES_MAX: usize = 1024;
+/// Longest result of a message, in bytes.
+pub const RESULT_BYTES_MAX: usize = 64 * 1024;
+/// Most messages in a rate limit's period, and in its burst.
+pub const RATE_MAX: u32 = 1_000_000;
+/// Longest period of a rate limit, in milliseconds.
+pub const RATE_PERIOD_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1000;
+/// The default burst of a rate limit: the deliveries of 100 ms, and at least one.
+pub fn burst_default(rate: u32, period_ms: u64) -> u32 {
+    (u64::from(rate) * 100 / period_ms.max(1)).max(1).min(rate.into()) as u32
+}
 /// Failures of a message that are remembered.
 pub const FAILURES_MAX: usize = 8;
 /// Backoff and retry delay, in milliseconds.

@@ -228,6 +228,7 @@ impl Facts {
             | Op::RemoveQueue(_)
             | Op::DeclareExchange(_)
             | Op::RemoveExchange(_)
+            | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
         }
     }
@@ -363,8 +364,8 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::UserExists(_) => "USER_EXISTS",
         Refusal::LastAdmin => "LAST_ADMIN",
         Refusal::AccessChanged => "ACCESS_CHANGED",
-        Refusal::QueueExists(_) => "QUEUE_EXISTS",
-        Refusal::SubscriptionExists(_) => "SUBSCRIPTION_EXISTS",
+        Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => "QUEUE_EXISTS",
+        Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => "SUBSCRIPTION_EXISTS",
         Refusal::RevisionChanged { .. } => "REVISION_CHANGED",
         Refusal::LastSubscription => "LAST_SUBSCRIPTION",
         Refusal::OutOfRange { .. } => "OUT_OF_RANGE",

@@ -14,6 +14,7 @@ mod forward;
 mod founder;
 mod harness;
 mod install;
+mod jobs;
 mod neighbours;
 mod orders;
 mod recover;
@@ -73,6 +74,8 @@ pub(crate) enum Drill {
     Amqp,
     /// Dead letters, fan-outs and one-shot calls, while targets fill, an owner is deleted and leaders die.
     Conservation,
+    /// Rate limits, statuses and a fan-in, while leaders and workers die.
+    Jobs,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -106,6 +109,7 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Stale => stale::run(stage),
         Drill::Amqp => amqp::run(stage),
         Drill::Conservation => conservation::run(stage),
+        Drill::Jobs => jobs::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;

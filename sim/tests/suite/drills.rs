@@ -4,10 +4,11 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 18] = [
+pub const DRILLS: [(&str, &[&str]); 19] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
+    ("jobs", &["burst-refilled-early", "cancelled-shown-as-done"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),

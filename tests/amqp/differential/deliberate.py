@@ -78,10 +78,12 @@ def rerouting(it: Difference) -> int | None:
 
 
 def routed_at_commit(it: Difference) -> bool:
-    """Only if no queue gets fewer messages than in RabbitMQ."""
+    """A queue may get fewer messages than in RabbitMQ only if it was unbound before the commit."""
     if it.step.action != "commit" or rerouting(it) is None or replies(it) not in ((None, None), (406, None)):
         return False
     gains = [kept(it.found, queue) - kept(it.expected, queue) for queue in it.queues]
+    if any(step.action == "unbind" for step, _ in it.history[rerouting(it) :]):
+        return any(gains)
     returns = bodies(it.found.get("return", [])) <= bodies(it.expected.get("return", []))
     return returns and min(gains) >= 0 and max(gains) > 0
 

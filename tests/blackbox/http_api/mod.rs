@@ -11,6 +11,8 @@ mod page;
 mod permissions;
 mod publish;
 mod receive;
+mod search;
+mod status;
 
 use serde_json::Value;
 

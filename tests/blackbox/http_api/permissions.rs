@@ -36,6 +36,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET /v1/queues", "", Filtered),
     ("GET /v1/overview", "", Filtered),
     ("GET /v1/rates", "", Filtered),
+    ("GET /v1/search", "", Filtered),
     ("GET /v1/consumers", "", Filtered),
     ("GET /v1/namespaces", "", Filtered),
     ("GET /v1/queues/{queue}", "", AnyGrant),
@@ -56,12 +57,17 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE /v1/kv/{key}", "", Grant("publish")),
     ("DELETE /v1/kv", "", ReadAndWrite),
     ("PUT /v1/schedules/{schedule}", SCHEDULE, Grant("publish")),
+    ("POST /v1/schedules/{schedule}/pause", "", Grant("publish")),
+    ("POST /v1/schedules/{schedule}/resume", "", Grant("publish")),
     ("DELETE /v1/schedules/{schedule}", "", Grant("publish")),
     ("POST /v1/queues/{queue}/receive", "", Grant("consume")),
     ("POST /v1/queues/{queue}/subscriptions/{subscription}/receive", "", Grant("consume")),
     ("POST /v1/queues/{queue}/settle", r#"[{"lease":"q:1:1"}]"#, Grant("consume")),
     ("POST /v1/queues/{queue}/subscriptions/{subscription}/settle", r#"[{"lease":"q:1:1"}]"#, Grant("consume")),
     ("GET /v1/queues/{queue}/messages", "", Grant("peek")),
+    ("GET /v1/queues/{queue}/ids/{id}", "", Grant("peek")),
+    ("DELETE /v1/queues/{queue}/ids/{id}", "", Grant("manage")),
+    ("PUT /v1/queues/{queue}/subscriptions/{subscription}/options", "{}", Grant("manage")),
     ("GET /v1/queues/{queue}/subscriptions/{subscription}/messages", "", Grant("peek")),
     ("GET /v1/queues/{queue}/subscriptions/{subscription}/parked", "", Grant("peek")),
     ("GET /v1/queues/{queue}/messages/{position}", "", Grant("peek")),
@@ -107,7 +113,11 @@ fn call(api: &Curl, route: &str, body: &str) -> Reply {
     };
     let api =
         if body == EVENT { api.header("Content-Type: application/cloudevents+json") } else { api.clone() };
-    let query = if route == "DELETE /v1/kv" { "?prefix=k" } else { "" };
+    let query = match route {
+        "DELETE /v1/kv" => "?prefix=k",
+        "GET /v1/search" => "?text=x",
+        _ => "",
+    };
     api.call(&(route.split('/').map(part).collect::<Vec<_>>().join("/") + query), body)
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_client::{Message, REPLY_TO};
 
-use crate::harness::{Cluster, Command, QUORATE, runtime, s};
+use crate::harness::{Cluster, Command, QUORATE, runtime, s, until};
 
 /// What the scene lacks: priorities, failures, gaps, many parked messages, a consumer that holds one. The
 /// consumer goes when what is returned is dropped.
@@ -32,6 +32,8 @@ for body in 1 2; do quorate publish held $body --key k; done
 quorate queue create stuck --order key --max-attempts 1 --on-exhausted park-key
 for body in 1 2; do quorate publish stuck $body --key k; done
 quorate receive stuck --count 1 --park
+quorate queue create limited --keep-status 1h --rate 9/1m --burst 5 --max-concurrency 1 --limit-per tenant --lease 1h
+for id in 1 2; do quorate publish limited x --id $id --header tenant=a; done
 "#;
 
 pub(super) fn more(cluster: &Cluster) -> impl Sized {
@@ -66,5 +68,7 @@ pub(super) fn more(cluster: &Cluster) -> impl Sized {
         let delivery = consumer.next().await.expect("no end").expect("a delivery");
         (consumer, delivery)
     });
-    (runtime, held, answers)
+    let at_limit = runtime.block_on(client.raw_queue("limited").consumer().attach()).expect("a consumer");
+    until("the limit to be reached", s(10), || (cluster.stat("limited", "leased") == 1).then_some(()));
+    (runtime, held, at_limit, answers)
 }

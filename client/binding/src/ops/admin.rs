@@ -3,28 +3,47 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{NewQueue, QueueStat, Selector};
+use quorate_client::{NewQueue, QueueStat, Selector, SubscriptionOptions, Unparked};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answer, State};
-use crate::settings::{Queue, Start, Subscription};
+use crate::settings::{self, Queue, Start, Subscription};
+use crate::update::{self, Changes};
 use crate::wire::{Big, Reply};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Action {
     ListQueues,
-    CreateQueue { settings: Queue, subscription: Subscription },
+    CreateQueue {
+        settings: Queue,
+        subscription: Subscription,
+    },
     DeleteQueue,
     Purge,
     ListSubscriptions,
-    CreateSubscription { settings: Subscription, start: Start },
+    CreateSubscription {
+        settings: Subscription,
+        start: Start,
+    },
     DeleteSubscription,
     Pause,
     Resume,
     Seek(Start),
+    /// The keys of `Queue` that change.
+    UpdateQueue(Changes),
+    /// The keys of `Subscription` that change.
+    UpdateSubscription(Changes),
     Redrive,
+    /// Redrives or discards some parked messages, at most `per_second` of them per second unless that is 0.
+    Unpark {
+        which: settings::Selector,
+        discard: bool,
+        per_second: u32,
+    },
+    /// Cancels the unfinished message with this id. Replies whether there was one.
+    Cancel(String),
     Stats,
 }
 
@@ -35,30 +54,54 @@ pub(super) async fn run(
     data: Bytes,
 ) -> Answer {
     let (queues, subs) = (state.client.queues(), state.client.subscriptions(&queue));
+    let (state, subs) = (&state, &subs);
+    let set_options =
+        async |name: &str, options: SubscriptionOptions| match options == SubscriptionOptions::default() {
+            true => Ok(()),
+            false => subs.set_options(name, &options).await,
+        };
     let value: Value = match action {
         Action::ListQueues => queues.list().await?.into_iter().map(|queue| queue.name).collect(),
         Action::CreateQueue { settings, subscription } => {
+            let options = subscription.options();
             let new =
                 NewQueue { settings: settings.into(), default_subscription: subscription.settings(&data)? };
-            queues.create(&queue, new).await?.created.into()
+            let created = queues.create(&queue, new).await?.created;
+            set_options("default", options).await?;
+            created.into()
         }
         Action::DeleteQueue => queues.delete(&queue).await?.into(),
         Action::Purge => queues.purge(&queue).await?.into(),
         Action::ListSubscriptions => subs.list().await?.into_iter().map(|sub| sub.name).collect(),
         Action::CreateSubscription { settings, start } => {
-            subs.create(&sub, &settings.settings(&data)?, start.into()).await?.created.into()
+            let options = settings.options();
+            let created = subs.create(&sub, &settings.settings(&data)?, start.into()).await?.created;
+            set_options(&sub, options).await?;
+            created.into()
         }
         Action::DeleteSubscription => subs.delete(&sub).await?.into(),
         Action::Pause => subs.pause(&sub).await?.into(),
         Action::Resume => subs.resume(&sub).await?.into(),
         Action::Seek(to) => json!(Big(subs.seek(&sub, to.into()).await?)),
-        Action::Redrive => {
-            let done = subs.redrive(&sub, &Selector::default(), 0).await?;
-            json!({ "messages": done.messages, "continues": done.job.is_some() })
+        Action::UpdateQueue(changes) => update::queue(&state.client, &queue, &changes).await?.into(),
+        Action::UpdateSubscription(changes) => {
+            update::subscription(&state.client, (&queue, &sub), &changes, &data).await?.into()
         }
+        Action::Redrive => unparked(subs.redrive(&sub, &Selector::default(), 0).await?),
+        Action::Unpark { which, discard: false, per_second } => {
+            unparked(subs.redrive(&sub, &which.selector(&data)?, per_second).await?)
+        }
+        Action::Unpark { which, per_second, .. } => {
+            unparked(subs.discard(&sub, &which.selector(&data)?, per_second).await?)
+        }
+        Action::Cancel(id) => state.client.raw_queue(&queue).cancel(&id).await?.into(),
         Action::Stats => stats(&queues.stat(&queue, &sub).await?),
     };
     Ok(Reply::of(&value))
+}
+
+fn unparked(done: Unparked) -> Value {
+    json!({ "messages": done.messages, "continues": done.job.is_some() })
 }
 
 fn stats(stat: &QueueStat) -> Value {

@@ -2,8 +2,10 @@
 
 mod admin;
 mod consumer;
+mod inspect;
 mod kv;
 mod producer;
+mod schedules;
 mod transaction;
 mod worker;
 
@@ -67,6 +69,9 @@ pub(crate) fn start(
         "worker.stop" => now(Ok(worker::stop(&state, parse(json)?))),
         "commit" => transaction::commit(state, parse(json)?, data).boxed(),
         "request" => transaction::request(state, parse(json)?, data).boxed(),
+        "progress" => transaction::progress(state, parse(json)?).boxed(),
+        "inspect" => inspect::run(state, parse(json)?, data).boxed(),
+        "schedules" => schedules::run(state, parse(json)?, data).boxed(),
         "kv" => kv::read(state, parse(json)?).boxed(),
         "admin" => admin::run(state, parse(json)?, data).boxed(),
         _ => return Err(Error::Config(format!("unknown operation {op:?}"))),

@@ -33,7 +33,7 @@ impl Held {
             Self::Job(worker, number, Big(position)) => state
                 .workers
                 .get(worker)?
-                .job(number)
+                .job(number, position)
                 .map(|job| add(&job))
                 .ok_or(Error::StaleLease { position }),
         }
@@ -48,6 +48,40 @@ pub(super) enum Step {
     Reply {
         to: Held,
         json: String,
+    },
+    /// Acknowledges with a result.
+    Result {
+        of: Held,
+        json: String,
+    },
+    /// Child `index` of `of` is done. The last one publishes the message.
+    FanIn {
+        name: String,
+        index: u32,
+        of: u32,
+        queue: String,
+        content_type: ContentType,
+        message: Outgoing,
+    },
+    WaitForEvent {
+        name: String,
+        timeout_ms: Millis,
+        queue: String,
+        content_type: ContentType,
+        message: Outgoing,
+    },
+    Signal {
+        name: String,
+        json: String,
+    },
+    CancelUnfinished {
+        queue: String,
+        message: Named,
+    },
+    TakeParked {
+        queue: String,
+        subscription: String,
+        position: Big,
     },
     /// With an empty queue name, the message is routed by its subject.
     Publish {
@@ -92,25 +126,68 @@ pub(super) enum Named {
     Id(String),
 }
 
+impl From<Named> for Which {
+    fn from(named: Named) -> Self {
+        match named {
+            Named::Position(position) => Self::At(position.0),
+            Named::Id(id) => Self::Id(id),
+        }
+    }
+}
+
+fn raw(json: String) -> Result<Box<RawValue>, Error> {
+    RawValue::from_string(json).map_err(|error| Error::Encode(error.to_string()))
+}
+
+/// Reports the progress of a job, as JSON.
+pub(super) async fn progress(
+    state: Arc<State>,
+    (worker, number, position, json): (u64, u64, Big, String),
+) -> Answer {
+    let job = state
+        .workers
+        .get(worker)?
+        .job(number, position.0)
+        .ok_or(Error::StaleLease { position: position.0 })?;
+    job.progress(&raw(json)?).await.map(super::nothing)
+}
+
 pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Transaction, Error> {
+    let target =
+        |queue: String, content_type: ContentType| state.client.queue_with::<Bytes, _>(queue, content_type);
     steps.into_iter().try_fold(state.client.transaction(), |tx, step| {
         Ok(match step {
             Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
             Step::Reply { to, json } => {
-                let answer = RawValue::from_string(json).map_err(|error| Error::Encode(error.to_string()))?;
+                let answer = raw(json)?;
                 to.add(state, |delivery| tx.reply(delivery, &answer))?
             }
+            Step::Result { of, json } => {
+                let result = raw(json)?;
+                of.add(state, |delivery| tx.ack_with_result(delivery, &result))?
+            }
+            Step::FanIn { name, index, of, queue, content_type, message } => {
+                tx.fan_in(&name, (index, of), &target(queue, content_type), message.message(data)?)
+            }
+            Step::WaitForEvent { name, timeout_ms, queue, content_type, message } => {
+                tx.wait_for_event(&name, timeout_ms.0, &target(queue, content_type), message.message(data)?)
+            }
+            Step::Signal { name, json } => tx.signal(&name, &raw(json)?),
+            Step::CancelUnfinished { queue, message } => tx.cancel_unfinished(&queue, message),
+            Step::TakeParked { queue, subscription, position } => {
+                tx.take_parked(&queue, &subscription, position.0)
+            }
             Step::Publish { queue, content_type, message } => {
-                tx.publish(&state.client.queue_with::<Bytes, _>(queue, content_type), message.message(data)?)
+                tx.publish(&target(queue, content_type), message.message(data)?)
             }
             Step::Put { key, value, ttl_ms } => tx.put_for(&key, value.bytes(data)?, duration(ttl_ms)),
             Step::Delete { key } => tx.delete(&key),
             Step::Cancel { queue, message, if_delayed } => {
-                let which = match message {
-                    Named::Position(position) => Which::At(position.0),
-                    Named::Id(id) => Which::Id(id),
-                };
-                if if_delayed { tx.cancel_if_delayed(&queue, which) } else { tx.cancel(&queue, which) }
+                if if_delayed {
+                    tx.cancel_if_delayed(&queue, message)
+                } else {
+                    tx.cancel(&queue, message)
+                }
             }
             Step::RequireVersion { key, version } => tx.require_version(&key, version.0),
             Step::RequireTail { queue, position } => tx.require_tail(&queue, position.0),
@@ -124,9 +201,9 @@ pub(super) fn build(state: &State, steps: Vec<Step>, data: &Bytes) -> Result<Tra
 
 pub(super) async fn commit(state: Arc<State>, steps: Vec<Step>, data: Bytes) -> Answer {
     let acked = |step: &Step| match *step {
-        Step::Ack(Held::Delivery(id, lease)) | Step::Reply { to: Held::Delivery(id, lease), .. } => {
-            Some((state.consumers.get(id).ok()?, lease))
-        }
+        Step::Ack(Held::Delivery(id, lease))
+        | Step::Reply { to: Held::Delivery(id, lease), .. }
+        | Step::Result { of: Held::Delivery(id, lease), .. } => Some((state.consumers.get(id).ok()?, lease)),
         _ => None,
     };
     let acked: Vec<_> = steps.iter().filter_map(acked).collect();

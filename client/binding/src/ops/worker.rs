@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_client::{Handled, Job};
+use quorate_client::{Handled, Job, OnConflict};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -23,8 +23,8 @@ pub(super) struct Open {
 
 #[derive(Default)]
 struct Jobs {
-    /// By numbers that count from 1. The concurrency bounds them.
-    running: BTreeMap<u64, (Job<Bytes>, oneshot::Sender<Handled>)>,
+    /// By numbers that count from 1. The concurrency bounds them. The jobs of a batch share a number.
+    running: BTreeMap<u64, (Vec<Job<Bytes>>, oneshot::Sender<Handled>)>,
     last: u64,
     /// The host has taken the jobs up to this one.
     taken: u64,
@@ -45,17 +45,17 @@ impl Drop for Running {
 }
 
 impl Open {
-    pub(super) fn job(&self, number: u64) -> Option<Job<Bytes>> {
-        self.jobs.lock().running.get(&number).map(|(job, _)| job.clone())
+    pub(super) fn job(&self, number: u64, position: u64) -> Option<Job<Bytes>> {
+        self.jobs.lock().running.get(&number)?.0.iter().find(|job| job.position == position).cloned()
     }
 
-    async fn handle(self: Arc<Self>, job: Job<Bytes>) -> Handled {
+    async fn handle(self: Arc<Self>, batch: Vec<Job<Bytes>>) -> Handled {
         let (finish, finished) = oneshot::channel();
         let _running = {
             let mut jobs = self.jobs.lock();
             jobs.last += 1;
             let number = jobs.last;
-            jobs.running.insert(number, (job, finish));
+            jobs.running.insert(number, (batch, finish));
             Running(self.clone(), number)
         };
         self.changed.notify_one();
@@ -76,6 +76,11 @@ pub(super) struct Options {
     rate_limit: Option<u32>,
     session_timeout_ms: Option<Millis>,
     name: Option<String>,
+    /// Counts an attempt for every conflict, instead of running the handler again.
+    #[serde(default)]
+    retry_on_conflict: bool,
+    /// The most messages in a batch, and how long it waits for more.
+    batch: Option<(usize, Millis)>,
 }
 
 /// Removes the handle, also if the call is aborted.
@@ -104,7 +109,12 @@ pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
         .with(options.rate_limit, |worker, rate| worker.rate_limit(rate))
         .with(options.session_timeout_ms, |worker, timeout| worker.session_timeout(timeout.0))
         .with(options.name, |worker, name| worker.name(name));
-    worker.run_until(open.stop.cancelled(), |job| open.clone().handle(job)).await.map(nothing)
+    let worker = if options.retry_on_conflict { worker.on_conflict(OnConflict::Retry) } else { worker };
+    let (stop, handle) = (open.stop.cancelled(), |batch| open.clone().handle(batch));
+    match options.batch {
+        Some((size, linger)) => worker.batches(size, linger.0).run_until(stop, handle).await.map(nothing),
+        None => worker.run_until(stop, |job| handle(vec![job])).await.map(nothing),
+    }
 }
 
 #[derive(Serialize)]
@@ -119,7 +129,8 @@ pub(super) fn take(state: &State, id: u64) -> Answer {
     let open = state.workers.get(id)?;
     let (all, mut data) = (&mut *open.jobs.lock(), Vec::new());
     let new = all.running.range(std::mem::replace(&mut all.taken, all.last) + 1..);
-    let jobs = new.map(|(number, (job, _))| (*number, Incoming::of(job, &mut data))).collect();
+    let new = new.flat_map(|(number, (batch, _))| batch.iter().map(|job| (*number, job)));
+    let jobs = new.map(|(number, job)| (number, Incoming::of(job, &mut data))).collect();
     let (cancelled, warnings) = (std::mem::take(&mut all.cancelled), state.logs.take().into());
     Ok(Reply::with(&Events { cancelled, jobs, warnings }, data))
 }
@@ -141,19 +152,26 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
 pub(super) enum Finished {
     Settle(Settlement),
     Commit(Vec<Step>),
-    /// The handler met `NO_LEADER` or an unmet requirement. It runs again, which counts no attempt.
+    /// The handler met `NO_LEADER`. It runs again, which counts no attempt.
     Again(String),
+    /// It met an unmet requirement, with this message. The same one twice in a row counts an attempt.
+    Conflict(String),
+    /// It met an error that has `backpressure` set.
+    Backpressure(String),
 }
 
 /// Ignores a job that was cancelled. After an error the job is still running.
 pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished), data: &Bytes) -> Answer {
-    let Some(open) = state.workers.get(id).ok().filter(|open| open.job(number).is_some()) else {
+    let Some(open) = state.workers.get(id).ok().filter(|open| open.jobs.lock().running.contains_key(&number))
+    else {
         return Ok(nothing(()));
     };
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
         Finished::Commit(steps) => transaction::build(state, steps, data)?.into(),
         Finished::Again(reason) => Handled::Again(reason),
+        Finished::Conflict(reason) => Handled::conflict(reason),
+        Finished::Backpressure(reason) => Handled::backpressure(reason),
     };
     if let Some((_, finish)) = open.jobs.lock().running.remove(&number) {
         let _ = finish.send(handled); // it may just have been cancelled

@@ -105,6 +105,13 @@ impl Queues for Fake {
         Ok(Response::new(ReceiverStream::new(nothing)))
     }
 
+    async fn message_status(
+        &self,
+        _: Request<v1::MessageStatusRequest>,
+    ) -> Result<Response<v1::MessageStatusResponse>, Status> {
+        Err(Status::unimplemented("message_status"))
+    }
+
     async fn create(
         &self,
         _: Request<v1::CreateQueueRequest>,

@@ -7,7 +7,7 @@ use quorate_client::{Client, Error, Reason};
 use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
 
 use super::queue::Queue;
-use super::subscription::Subscription;
+use super::subscription::{Limits, Subscription};
 use super::topology::{Binding, Exchange};
 use super::values::{Permission, Resource, Size, given, section};
 use crate::Failure;
@@ -107,8 +107,12 @@ impl Namespace {
             }
             let Some(subscriptions) = found(client.subscriptions(&info.name).list().await)? else { continue };
             let mut queue = Queue { options: given(options.into()), ..Queue::of(info.settings)? };
+            let mut limits = found(client.subscriptions(&info.name).options().await)?.unwrap_or_default();
             for sub in subscriptions {
-                queue.subscriptions.insert(sub.name, Subscription::of(sub.settings)?);
+                let limits = Limits::of(limits.remove(&sub.name).unwrap_or_default());
+                queue
+                    .subscriptions
+                    .insert(sub.name, Subscription { limits, ..Subscription::of(sub.settings)? });
             }
             self.queues.insert(info.name, queue);
         }

@@ -143,7 +143,7 @@ fn words(action: &Action) -> (&'static str, &'static str) {
         Action::Bind(_) => ("create", "binding"),
         Action::SetPolicies(_) => ("update", "policies"),
         Action::CreateSubscription(_) => ("create", "subscription"),
-        Action::UpdateSubscription(_) => ("update", "subscription"),
+        Action::UpdateSubscription(_) | Action::SetLimits(_) => ("update", "subscription"),
         Action::DeleteSubscription => ("delete", "subscription"),
         Action::CreateUser => ("create", "user"),
         Action::Grant(_) | Action::Revoke(_) => ("update", "user"),
@@ -179,6 +179,7 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
             subscriptions().create(name, &settings, Start::Earliest).await.map(drop)
         }
         Action::UpdateSubscription(settings) => subscriptions().update(name, &settings, 0).await.map(drop),
+        Action::SetLimits(options) => subscriptions().set_options(name, &options).await,
         Action::DeleteSubscription => subscriptions().delete(name).await,
         Action::CreateUser => client.users().create(name, NewUser::default()).await,
         Action::Grant(grant) => client.users().grant(name, grant).await,

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::document::{Document, Namespace, User};
 use super::queue::Queue;
-use super::subscription::Subscription;
+use super::subscription::{Limits, Subscription};
 use super::topology::{self, Options};
 use crate::{Failure, grant};
 
@@ -41,6 +41,7 @@ pub(super) enum Action {
     UpdateQueue(QueueSettings),
     CreateSubscription(SubscriptionSettings),
     UpdateSubscription(SubscriptionSettings),
+    SetLimits(quorate_client::SubscriptionOptions),
     /// Only the one that a new queue comes with, if the file has others instead.
     DeleteSubscription,
     CreateUser,
@@ -252,7 +253,9 @@ impl Plan {
         wanted: &Subscription,
     ) -> Result<(), Failure> {
         let new = Subscription::of(wanted.settings()?)?;
-        match there {
+        let limits =
+            (there.map(|old| old.limits.clone()).unwrap_or_default(), Limits::of(wanted.limits.options()));
+        match &there.map(|old| Subscription { limits: Limits::default(), ..old.clone() }) {
             None => self.add(
                 &path,
                 Action::CreateSubscription(new.settings()?),
@@ -270,6 +273,9 @@ impl Plan {
                 self.add(&path, Action::UpdateSubscription(new.settings()?), changes(old, &new))
             }
             Some(_) => {}
+        }
+        if limits.0 != limits.1 {
+            self.add(&path, Action::SetLimits(limits.1.options()), changes(&limits.0, &limits.1));
         }
         Ok(())
     }

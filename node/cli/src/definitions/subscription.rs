@@ -1,6 +1,9 @@
 //! A subscription's entry in a definitions file, and its conversion to and from client settings.
 
-use quorate_client::{Filter, SubscriptionSettings};
+use std::time::Duration;
+
+use quorate_client::{Filter, SubscriptionOptions, SubscriptionSettings};
+use quorate_terms::limits::burst_default;
 use serde_json::Value;
 
 use super::values::{DeliveryOrder, OnExhausted, OnFull, Span, given, section};
@@ -23,6 +26,49 @@ section! {
         filter: String,
         filter_headers: Option<Value>,
         forward: Forward,
+        limits: Limits,
+    }
+}
+
+section! {
+    Limits {
+        keep_status: Option<Span>,
+        rate: u32,
+        rate_period: Option<Span>,
+        burst: u32,
+        max_concurrency: u32,
+        limit_per: String,
+    }
+}
+
+impl Limits {
+    /// Without defaults, so that two which mean the same are equal.
+    pub(super) fn of(options: SubscriptionOptions) -> Self {
+        let SubscriptionOptions { keep_status, rate, rate_period, burst, max_concurrency, limit_per, .. } =
+            options;
+        let rate_period = given(rate_period).filter(|period| *period != Duration::from_secs(1));
+        Self {
+            keep_status: given(keep_status).map(Span),
+            rate,
+            rate_period: rate_period.map(Span),
+            burst: if burst == burst_default(rate, rate_period.map_or(1000, crate::units::ms)) {
+                0
+            } else {
+                burst
+            },
+            max_concurrency,
+            limit_per,
+        }
+    }
+
+    pub(super) fn options(&self) -> SubscriptionOptions {
+        let time = |span: Option<Span>| span.map_or(Duration::ZERO, |span| span.0);
+        SubscriptionOptions::default()
+            .keep_status(time(self.keep_status))
+            .rate(self.rate, time(self.rate_period))
+            .burst(self.burst)
+            .max_concurrency(self.max_concurrency)
+            .limit_per(&self.limit_per)
     }
 }
 
@@ -60,6 +106,7 @@ impl Subscription {
             filter_headers: given(headers)
                 .map(|all| json::headers(all.iter().map(|(name, value)| (&name[..], &value[..])))),
             forward: Forward { exhausted, parked, expired, dropped },
+            limits: Limits::default(),
         })
     }
 

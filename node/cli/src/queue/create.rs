@@ -70,6 +70,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let default_subscription = args.default_subscription.settings(args.order)?;
+    args.default_subscription.limits.check(matches!(args.order, OrderArg::Total))?;
     let settings = QueueSettings {
         ttl: args.ttl.filter(|ttl| !ttl.is_zero()),
         priorities: args.priorities,
@@ -98,6 +99,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         answer => answer?,
     };
+    let has_new_limits = args.default_subscription.limits.apply(&client, &args.name, "default").await?;
     if new.default_subscription.forward != quorate_client::Forward::default() {
         super::check::warn_about(&queues, &args.name).await;
     }
@@ -110,6 +112,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             print_json(&object)
         }
         Format::Table if answer.created => print_line(&format!("created {}", queue.name)),
+        Format::Table if has_new_limits => {
+            print_line(&format!("{} already exists; its limits were updated", queue.name))
+        }
         Format::Table => print_line(&format!("{} already exists with the same settings", queue.name)),
     }
 }

@@ -47,7 +47,7 @@ impl OptionFlags {
         if topology.queue(name).await?.options != options {
             return Err(Failure::new(
                 format!("queue {name:?} already exists with different options"),
-                "choose another name, or delete the queue first",
+                "change them with `quorate import`, or choose another name",
             ));
         }
         crate::exchange::warn_if_missing(&topology, options.dead_letter.as_ref().map(|to| &*to.exchange))
@@ -58,18 +58,20 @@ impl OptionFlags {
 
 /// What a queue has besides its settings.
 #[derive(Default)]
-pub(super) struct Extras(QueueOptions, Vec<Binding>);
+pub(super) struct Extras(QueueOptions, Vec<Binding>, serde_json::Map<String, Value>);
 
 impl Extras {
     /// Nothing from a server that does not know them.
     pub(super) async fn of(client: &Client, name: &str) -> Self {
         let topology = client.topology();
         let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));
-        found.map(|(queue, bindings)| Self(queue.options, bindings)).unwrap_or_default()
+        let limits = crate::sub::limits::shown(client, name, "default").await.unwrap_or_default();
+        found.map(|(queue, bindings)| Self(queue.options, bindings, limits)).unwrap_or_default()
     }
 
     pub(super) fn add_to(&self, mut queue: Value) -> Value {
-        let Self(options, bindings) = self;
+        let Self(options, bindings, limits) = self;
+        limits.iter().for_each(|(name, value)| queue[name] = value.clone());
         if *options != QueueOptions::default() || !bindings.is_empty() {
             queue["options"] = json!({
                 "labels": options.labels,
@@ -84,7 +86,7 @@ impl Extras {
     }
 
     pub(super) fn print(&self, frame: &mut Frame) -> Result<(), Failure> {
-        let (Self(options, bindings), mut out) = (self, table(&["OPTION", "VALUE"]));
+        let (Self(options, bindings, limits), mut out) = (self, table(&["OPTION", "VALUE"]));
         let own = [
             ("auto-delete", options.auto_delete.then(|| "yes".into())),
             ("expires", options.expires.map(|after| humantime::format_duration(after).to_string())),
@@ -94,7 +96,10 @@ impl Extras {
             .filter_map(|(name, value)| Some([name.into(), value?]))
             .for_each(|row: [String; 2]| out.add_row(row));
         options.labels.iter().for_each(|(name, value)| out.add_row([format!("label {name}"), value.clone()]));
-        if *options != QueueOptions::default() {
+        for (name, value) in limits {
+            out.add_row([name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
+        }
+        if *options != QueueOptions::default() || !limits.is_empty() {
             frame.table(&out)?;
         }
         if bindings.is_empty() { Ok(()) } else { frame.table(&bindings_table(bindings)) }

@@ -39,6 +39,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
+    args.flags.limits.check(matches!(args.order, OrderArg::Total))?;
     let client = args.options.client()?;
     let subs = client.subscriptions(&args.queue);
     let answer = match subs.create(&args.name, &settings, args.from).await {
@@ -53,6 +54,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         }
         answer => answer?,
     };
+    let has_new_limits = args.flags.limits.apply(&client, &args.queue, &args.name).await?;
     if answer.settings.forward != quorate_client::Forward::default() {
         crate::queue::check::warn_about(&client.queues(), &args.queue).await;
     }
@@ -65,6 +67,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             print_json(&object)
         }
         Format::Table if answer.created => print_line(&format!("created {} of {}", args.name, args.queue)),
+        Format::Table if has_new_limits => {
+            print_line(&format!("{} already exists; its limits were updated", args.name))
+        }
         Format::Table => print_line(&format!("{} already exists with the same settings", args.name)),
     }
 }

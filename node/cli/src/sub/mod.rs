@@ -2,12 +2,13 @@
 
 mod create;
 mod forward;
+pub(super) mod limits;
 mod seek;
 pub(super) mod settings;
 pub(super) mod update;
 
 use quorate_client::{QueueStat, SubscriptionInfo};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::Failure;
 use super::frame::Frame;
@@ -107,7 +108,10 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Show { queue, name, watch, options } => {
             let client = watch.client(&options)?;
-            let look = async |frame: &mut Frame| show(&find(&client, &queue, &name).await?, frame);
+            let look = async |frame: &mut Frame| {
+                let sub = find(&client, &queue, &name).await?;
+                show(&sub, limits::shown(&client, &queue, &sub.name).await?, frame)
+            };
             watch.show(&options, look).await?;
             crate::queue::check::warn_about(&client.queues(), &queue).await;
             Ok(())
@@ -160,16 +164,15 @@ fn list(subs: &[SubscriptionInfo], frame: &mut Frame) -> Result<(), Failure> {
     frame.table(&out)
 }
 
-fn show(sub: &SubscriptionInfo, frame: &mut Frame) -> Result<(), Failure> {
-    let stat = &sub.stat;
+fn show(sub: &SubscriptionInfo, limits: Map<String, Value>, frame: &mut Frame) -> Result<(), Failure> {
+    let (stat, mut all) = (&sub.stat, to_json(sub));
+    limits.into_iter().for_each(|(name, value)| all[name] = value);
     if frame.format == Format::Json {
-        let mut object = to_json(sub);
-        counts(stat).into_iter().for_each(|(name, count)| object[name] = count.into());
-        object["consumers"] = stat.consumers.into();
-        return frame.json(&object);
+        counts(stat).into_iter().for_each(|(name, count)| all[name] = count.into());
+        all["consumers"] = stat.consumers.into();
+        return frame.json(&all);
     }
     let mut out = table(&["SETTING", "VALUE"]);
-    let mut all = to_json(sub);
     if let Value::Object(all) = &mut all {
         all.remove("stat"); // below
         if all.contains_key("forward") {

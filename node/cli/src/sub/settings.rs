@@ -107,6 +107,8 @@ pub(crate) struct SubFlags {
     /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].
     #[arg(long, value_enum)]
     on_lag: Option<FullArg>,
+    #[command(flatten)]
+    pub(crate) limits: super::limits::LimitFlags,
 }
 
 impl ExhaustedArg {
@@ -169,6 +171,7 @@ impl SubFlags {
             || self.auto_ack.is_some()
             || self.max_lag.is_some()
             || self.on_lag.is_some()
+            || self.limits.is_given()
     }
 
     /// Replaces in settings what was named; a zero takes a limit away.

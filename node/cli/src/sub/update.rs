@@ -17,6 +17,8 @@ Examples:
   Discard messages that have failed five times:
     quorate sub update orders billing --max-attempts 5 \\
       --on-exhausted discard
+  Deliver at most 100 messages a minute to each tenant:
+    quorate sub update orders billing --rate 100/1m --limit-per tenant
   Stop forwarding parked messages to another queue:
     quorate sub update orders billing --forward parked=
   Limit the backlog to a million messages, dropping the oldest:
@@ -54,5 +56,7 @@ pub(crate) async fn update_sub(
     let sub = find(client, queue, name).await?;
     let mut settings = sub.settings;
     flags.change(&mut settings);
-    Ok(client.subscriptions(queue).update(&sub.name, &settings, sub.revision).await?)
+    let revision = client.subscriptions(queue).update(&sub.name, &settings, sub.revision).await?;
+    flags.limits.apply(client, queue, &sub.name).await?;
+    Ok(revision)
 }

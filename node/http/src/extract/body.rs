@@ -1,5 +1,7 @@
 //! Reads request bodies within limits of size, time and memory.
 
+use std::borrow::Cow;
+use std::ops::Range;
 use std::time::Duration;
 
 use axum::body::HttpBody as _;
@@ -26,6 +28,9 @@ const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// A body of unknown length reserves memory as it arrives, up to this. A longer one reserves its maximum at
 /// once, so that large uploads cannot each hold a part of the budget and wait for the rest.
 const GROWING_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bounds the work of parsing a body again after each number that is rewritten.
+const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A body of at most `MAX` bytes, with its request's headers.
 pub struct RawBody<const MAX: usize> {
@@ -119,16 +124,44 @@ impl<T: DeserializeOwned> FromRequest<Node> for JsonBody<T> {
 }
 
 /// For large bodies: tracking the path is slower, so it is left to a second pass.
-pub fn parse_json<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).or_else(|_| parse_naming_fields(bytes))
 }
 
-fn parse_naming_fields<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+/// For types that borrow from the body, and have no integers.
+pub fn parse_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
     let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
     let mut json =
         serde_json::Deserializer::from_slice(if bytes.trim_ascii().is_empty() { b"{}" } else { bytes });
     let value = serde_path_to_error::deserialize(&mut json).map_err(unparsed)?;
     json.end().map(|()| value).map_err(not_json)
+}
+
+fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let bytes = text::without_bom(bytes).map_err(|error| Problem::field("body", error))?;
+    let mut bytes = Cow::from(if bytes.trim_ascii().is_empty() { b"{}" } else { bytes });
+    let mut passes_left = REPARSED_BYTES_MAX / bytes.len();
+    loop {
+        let mut json = serde_json::Deserializer::from_slice(&bytes);
+        let error = match serde_path_to_error::deserialize(&mut json) {
+            Ok(value) => return json.end().map(|()| value).map_err(not_json),
+            Err(error) => error,
+        };
+        match zero_fraction(&bytes, error.inner()).filter(|_| passes_left > 0) {
+            Some(fraction) => bytes.to_mut()[fraction].fill(b' '),
+            None => return Err(unparsed(error)),
+        }
+        passes_left -= 1;
+    }
+}
+
+/// Where the `.0` is, if the error is about a whole number written as `600000.0`. Only numbers that the parser
+/// rejects are rewritten, so that a JSON body stays as it was sent.
+fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n').take(error.line().checked_sub(1)?);
+    let end = lines.map(<[u8]>::len).sum::<usize>() + error.column();
+    let point = bytes.get(..end)?.iter().rposition(|byte| *byte != b'0')?;
+    (error.is_data() && bytes[point] == b'.').then_some(point..end)
 }
 
 fn unparsed(error: serde_path_to_error::Error<serde_json::Error>) -> Problem {

@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 
 use crate::problem::{Problem, Result};
-pub use body::{JsonBody, MessagesBody, RawBody, SettingsBody, parse_json};
+pub use body::{JsonBody, MessagesBody, RawBody, SettingsBody, parse_borrowed, parse_json};
 pub use caller::{Caller, SESSION_COOKIE};
 
 /// Path parameters.

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use quorate_machine::message::{Header, Message};
 
 use super::conditions::{single, single_text};
-use crate::json::values::Time;
+use crate::json::values::{Time, from_base64};
 use crate::problem::{Problem, Result};
 
 const PREFIX: &str = "quorate-";
-const FIELDS: [&str; 7] = ["key", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority"];
+const FIELDS: [&str; 8] =
+    ["key", "key-base64", "id", "subject", "delay-ms", "deliver-at", "ttl-ms", "priority"];
 
 /// For a raw body. `Quorate-Header-NAME` adds a message header.
 #[cfg(test)]
@@ -19,9 +20,12 @@ const FIELDS: [&str; 7] = ["key", "id", "subject", "delay-ms", "deliver-at", "tt
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
 pub struct MessageHeaders {
-    /// The message's key.
+    /// The message's key, in UTF-8.
     #[param(rename = "Quorate-Key", nullable = false)]
     key: Option<String>,
+    /// The key in Base64, for HTTP libraries that cannot send UTF-8 in a header.
+    #[param(rename = "Quorate-Key-Base64", nullable = false)]
+    key_base64: Option<String>,
     /// The message's id, for deduplication.
     #[param(rename = "Quorate-Id", nullable = false)]
     id: Option<String>,
@@ -32,7 +36,7 @@ pub struct MessageHeaders {
     #[param(rename = "Quorate-Delay-Ms", nullable = false)]
     delay_ms: Option<u64>,
     /// Deliver it at this time (RFC 3339).
-    #[param(rename = "Quorate-Deliver-At", nullable = false, format = DateTime)]
+    #[param(rename = "Quorate-Deliver-At", nullable = false)]
     deliver_at: Option<String>,
     /// It expires this long after it was due.
     #[param(rename = "Quorate-Ttl-Ms", nullable = false)]
@@ -48,20 +52,31 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         let Some(field) = name.as_str().strip_prefix(PREFIX).filter(|field| !FIELDS.contains(field)) else {
             continue;
         };
+        let value = str::from_utf8(value.as_bytes()).map_err(|_| not_utf8(name.as_str()))?;
         let Some(name) = field.strip_prefix("header-") else {
-            let known = "Key, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority and Header-NAME";
+            let known =
+                "Key, Key-Base64, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority and Header-NAME";
             return Err(Problem::field(
                 name.as_str(),
                 format!("unknown header; Quorate- is followed by one of {known}"),
             ));
         };
-        own.push(Header { name: name.into(), value: Bytes::copy_from_slice(value.as_bytes()) });
+        own.push(Header { name: name.into(), value: value.to_owned().into() });
     }
     // A proxy may reorder headers, which must not turn a repeated request into a different one.
     own.sort_by(|one, other| one.name.cmp(&other.name));
+    let key = match (single(headers, "Quorate-Key")?, single_text(headers, "Quorate-Key-Base64")?) {
+        (Some(_), Some(_)) => {
+            return Err(Problem::field("Quorate-Key", "cannot be combined with Quorate-Key-Base64"));
+        }
+        (None, Some(encoded)) => from_base64("Quorate-Key-Base64", encoded)?,
+        (key, None) => {
+            str::from_utf8(key.unwrap_or_default()).map_err(|_| not_utf8("Quorate-Key"))?.to_owned().into()
+        }
+    };
     Ok(Message {
         id: parsed(headers, "Quorate-Id")?.unwrap_or_default(),
-        key: single(headers, "Quorate-Key")?.map(Bytes::copy_from_slice).unwrap_or_default(),
+        key,
         subject: parsed(headers, "Quorate-Subject")?.unwrap_or_default(),
         headers: own,
         body,
@@ -71,6 +86,27 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         ttl_ms: parsed(headers, "Quorate-Ttl-Ms")?.unwrap_or(0),
         priority: parsed(headers, "Quorate-Priority")?.unwrap_or(0),
     })
+}
+
+/// Python and Node.js send Latin-1, which would make one key or tenant into two.
+fn not_utf8(header: &str) -> Problem {
+    let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
+    Problem::field(header, "is not valid UTF-8").action(action)
+}
+
+/// Adds the request's W3C trace context to a message that has none. Returns whether it did.
+pub fn add_trace_context(headers: &HeaderMap, message: &mut Message) -> bool {
+    const BYTES_MAX: usize = 512;
+    if !headers.contains_key("traceparent") || message.headers.iter().any(|own| own.name == "traceparent") {
+        return false;
+    }
+    for name in ["traceparent", "tracestate"] {
+        let value = headers.get(name).map(|value| value.as_bytes()).filter(|value| value.len() <= BYTES_MAX);
+        message
+            .headers
+            .extend(value.map(|value| Header { name: name.into(), value: Bytes::copy_from_slice(value) }));
+    }
+    true
 }
 
 /// Where the body describes the messages, such headers would be ignored.

@@ -4,11 +4,16 @@ use std::fmt;
 
 use quorate_machine::command;
 use quorate_node::service::settle::Range;
+use quorate_terms::failure;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 #[cfg(test)]
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 #[cfg(test)]
 use utoipa::{PartialSchema, ToSchema};
+
+use super::message::json_body;
+use crate::problem::{Problem, Result};
 
 /// Names a lease: `QUEUE/SUBSCRIPTION:POSITION:TOKEN`, as `quorate transact --ack` takes it.
 #[derive(Clone)]
@@ -85,12 +90,29 @@ pub struct Settlement {
     /// With `retry` and `release`: when the message is ready again. With `extend`: the new length of the
     /// lease.
     delay_ms: Option<u64>,
-    /// With `retry` and `park`: why, in at most 256 bytes.
+    /// With `retry` and `park`: why. It is cut to 256 bytes.
     reason: Option<String>,
+    /// A stack trace that goes with the reason. It is cut to 4096 bytes.
+    stack: Option<String>,
+    /// With `ack`: any JSON value of up to 64 KiB, which the message's status shows.
+    #[cfg_attr(test, schema(value_type = Value, required = false))]
+    result: Option<Box<RawValue>>,
+    /// With `extend`: any JSON value of up to 1 KiB, which the message's status shows.
+    #[cfg_attr(test, schema(value_type = Value, required = false))]
+    progress: Option<Box<RawValue>>,
 }
 
 impl Settlement {
-    pub fn range(&self) -> Range {
+    pub fn range(&self) -> Result<Range> {
+        let report = match (self.outcome, &self.result, &self.progress) {
+            (_, None, None) => None,
+            (Outcome::Ack, Some(result), None) => Some(json_body("result", result)?),
+            (Outcome::Extend, None, Some(progress)) => Some(json_body("progress", progress)?),
+            _ => {
+                return Err(Problem::field("outcome", "must be ack with a result, and extend with progress"));
+            }
+        };
+        let [reason, stack] = [&self.reason, &self.stack].map(|text| text.as_deref().unwrap_or_default());
         let outcome = match self.outcome {
             Outcome::Ack => command::Outcome::Ack,
             Outcome::Retry => command::Outcome::Retry,
@@ -98,13 +120,14 @@ impl Settlement {
             Outcome::Extend => command::Outcome::Extend,
             Outcome::Park => command::Outcome::Park,
         };
-        Range {
+        Ok(Range {
             first_position: self.lease.position,
             count: 1,
             first_token: self.lease.token,
             outcome,
             delay_ms: self.delay_ms.unwrap_or(0),
-            reason: self.reason.clone().unwrap_or_default(),
-        }
+            reason: failure::join(failure::cut_reason(reason), stack),
+            report,
+        })
     }
 }

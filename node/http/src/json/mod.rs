@@ -4,6 +4,7 @@ pub mod bounded;
 pub mod headers;
 pub mod lease;
 pub mod message;
+pub mod progress;
 pub mod respond;
 pub mod settings;
 pub mod stats;

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use quorate_machine::command::{self, StartKind};
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use crate::problem::{Problem, Result};
 
@@ -112,6 +113,14 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
 /// Like [`text_or_base64`], but neither is set for no bytes.
 pub fn key_out(key: &[u8]) -> (Option<String>, Option<String>) {
     if key.is_empty() { (None, None) } else { text_or_base64(key) }
+}
+
+/// Bytes as a JSON value, or else in Base64. Neither is set for no bytes.
+pub fn json_or_base64(bytes: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
+    match serde_json::from_slice(bytes) {
+        Ok(json) => (Some(json), None),
+        Err(_) => (None, unless_default(STANDARD.encode(bytes))),
+    }
 }
 
 /// The bytes in a field or its `_base64` twin.

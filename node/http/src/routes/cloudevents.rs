@@ -19,7 +19,7 @@ use super::publish::{Published, to_queue};
 #[cfg(test)]
 use crate::extract::conditions::IdempotencyKey;
 use crate::extract::conditions::{single, single_text};
-use crate::extract::{Caller, MessagesBody, Path, parse_json};
+use crate::extract::{Caller, MessagesBody, Path, parse_borrowed};
 use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;
 use crate::json::message::json_body;
@@ -62,14 +62,14 @@ struct Batched<'a>(
     request_body(content(
         (CloudEvent = "application/cloudevents+json"),
         (Vec<CloudEvent> = "application/cloudevents-batch+json"),
-        (Raw = "*/*"))),
+        (Raw = "application/octet-stream"), (Raw = "*/*"))),
     responses((status = CREATED, description = "Stored.", body = Published),
         (status = OK, description = "The batch was empty.", body = Published))))]
 async fn publish_events(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
     let messages = match body.media_type().as_str() {
-        "application/cloudevents+json" => (vec![structured(parse_json(&body.bytes)?)?], false),
+        "application/cloudevents+json" => (vec![structured(parse_borrowed(&body.bytes)?)?], false),
         "application/cloudevents-batch+json" => {
-            let Batched(events) = parse_json(&body.bytes)?;
+            let Batched(events) = parse_borrowed(&body.bytes)?;
             if events.is_empty() {
                 caller.service().declared_queue(&caller.context, &queue).await?;
                 return caller.large(&Published::Batch { receipts: Vec::new() });
@@ -117,7 +117,7 @@ fn structured(Structured(members): Structured<'_>) -> Result<Message> {
             Some(b'[' | b'{') => {
                 return Err(Problem::field(&name, "must be a string, a number or a boolean"));
             }
-            Some(b'"') => parse_json(value.get().as_bytes())?,
+            Some(b'"') => parse_borrowed(value.get().as_bytes())?,
             _ => value.get().to_owned(),
         };
         attributes.insert(name, text);
@@ -128,7 +128,7 @@ fn structured(Structured(members): Structured<'_>) -> Result<Message> {
         (Some(encoded), None) => (from_base64("data_base64", &encoded)?, content_type),
         (None, None) => (Bytes::new(), content_type),
         (None, Some(data)) if data.get().starts_with('"') && !content_type.as_deref().is_none_or(is_json) => {
-            (parse_json::<String>(data.get().as_bytes())?.into(), content_type)
+            (parse_borrowed::<String>(data.get().as_bytes())?.into(), content_type)
         }
         (None, Some(data)) => {
             (json_body("data", data)?, content_type.or_else(|| Some("application/json".into())))

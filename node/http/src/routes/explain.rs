@@ -28,6 +28,8 @@ pub const ROUTES: &[Route] = routes![explain];
 /// - `failed`: `count` messages wait for a retry.
 /// - `parked`: `count` messages are parked, and nothing waits for them.
 /// - `leased`: consumers hold `count` messages, among them the one at `position`.
+/// - `rate_limit`: `count` messages wait until `until`. With a limit per `header`, `key` is the tenant.
+/// - `concurrency_limit`: `limit` messages are leased, and `count` wait. The tenant is given likewise.
 #[derive(Clone, Copy, Default, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -49,6 +51,8 @@ enum ObstacleKind {
     Failed,
     Parked,
     Leased,
+    RateLimit,
+    ConcurrencyLimit,
 }
 
 #[derive(Default, Serialize)]
@@ -68,6 +72,10 @@ struct Obstacle {
     since: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    header: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -105,6 +113,14 @@ fn obstacle(found: Found) -> Obstacle {
         Found::Away { consumer, messages } => of(Kind::Away, messages).by(consumer),
         Found::Active { consumer, messages } => of(Kind::Active, messages).by(consumer),
         Found::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
+        Found::RateLimit { header, tenant, until_ms, messages } => Obstacle {
+            header: unless_default(header),
+            ..of(Kind::RateLimit, messages).at(0, &tenant, until_ms)
+        },
+        Found::ConcurrencyLimit { header, tenant, limit, messages } => {
+            let found = of(Kind::ConcurrencyLimit, messages).at(0, &tenant, 0);
+            Obstacle { header: unless_default(header), limit: Some(limit), ..found }
+        }
         Found::Empty => of(Kind::Empty, 0),
         Found::Looking { positions } => of(Kind::Looking, positions),
         Found::Delayed { messages } => of(Kind::Delayed, messages),

@@ -176,7 +176,7 @@ struct Written {
 ///
 /// The request's body, of at most 64 KiB, becomes the value.
 #[cfg_attr(test, utoipa::path(put, path = "/v1/kv/{*key}", tag = "kv", params(Lifetime, Conditions, IdempotencyKey),
-    request_body(content = Raw, content_type = "*/*"),
+    request_body(content((Raw = "application/octet-stream"), (Raw = "*/*"))),
     responses((status = OK, description = "Written.", body = Written))))]
 async fn put_key(
     caller: Caller,

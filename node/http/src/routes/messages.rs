@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_DISPOSITION;
 use axum::response::{IntoResponse, Response};
-use quorate_machine::command::{Filter, Reschedule, Selector};
+use quorate_machine::command::{self, Filter, Reschedule, Selector, StartKind};
 use quorate_machine::message;
 use quorate_machine::read::{self, Peeked, TraceEvent};
 use quorate_machine::reply::Refusal;
@@ -15,26 +15,14 @@ use serde::{Deserialize, Serialize};
 use super::publish::Raw;
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, Query};
-use crate::json::lease::Lease;
 use crate::json::message::{Message, decode, shorten};
+use crate::json::progress::{Progress, progress};
 use crate::json::respond;
 use crate::json::values::{Start, Time, bytes_in, kebab_case, unless_default};
-use crate::problem::Result;
+use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![search, show_message, reschedule, cancel, download_body, trace];
-
-#[derive(Clone, Copy, Serialize, Deserialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-#[serde(rename_all = "snake_case")]
-enum State {
-    Ready,
-    Leased,
-    Delayed,
-    Retrying,
-    Parked,
-    Done,
-}
 
 /// `open` is every state but `done`.
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -68,61 +56,6 @@ impl States {
     }
 }
 
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-struct Failure {
-    at: Time,
-    attempt: u32,
-    reason: String,
-}
-
-/// Where a message stands in one subscription.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(utoipa::ToSchema))]
-struct Progress {
-    subscription: String,
-    state: State,
-    /// Its failures so far, plus one. 0 if it is done.
-    attempt: u32,
-    /// It is parked only because an earlier message of its key is.
-    with_key: bool,
-    /// Who holds it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    consumer: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<Lease>,
-    /// When it is due, when it is retried, or when its lease ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    due_at: Option<Time>,
-    /// Its last eight failures that had a reason, oldest first.
-    failures: Vec<Failure>,
-}
-
-fn progress(search: &Search, peeked: Peeked) -> Progress {
-    let (queue, subscription) = (search.queue.clone(), search.subscription.clone());
-    let lease = Lease { queue, subscription, position: peeked.position, token: peeked.token };
-    let failures = peeked.failures.into_iter();
-    Progress {
-        subscription: search.subscription.clone(),
-        state: match peeked.state {
-            read::State::Ready => State::Ready,
-            read::State::Leased => State::Leased,
-            read::State::Delayed => State::Delayed,
-            read::State::Retrying => State::Retrying,
-            read::State::Parked => State::Parked,
-            read::State::Done => State::Done,
-        },
-        attempt: peeked.attempt,
-        with_key: peeked.with_key,
-        consumer: unless_default(peeked.consumer),
-        lease: (peeked.token != 0).then_some(lease),
-        due_at: Time::unless_zero(peeked.due_at_ms),
-        failures: failures
-            .map(|it| Failure { at: Time(it.time_ms), attempt: it.attempt, reason: it.reason })
-            .collect(),
-    }
-}
-
 /// A message whose body may be cut short.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -147,8 +80,10 @@ struct SearchQuery {
     /// Default: `open`, which is every state but `done`.
     #[cfg_attr(test, param(inline))]
     state: Option<States>,
-    /// From this position on.
+    /// From this position on, in the direction of the scan.
     from: Option<u64>,
+    /// Scans backwards from the newest message.
+    newest_first: Option<bool>,
     /// The most messages. Default: 20.
     #[cfg_attr(test, param(minimum = 1, maximum = 1000))]
     count: Option<u32>,
@@ -157,8 +92,20 @@ struct SearchQuery {
     key_base64: Option<String>,
     /// Only messages whose subject matches this pattern.
     subject: Option<String>,
-    /// Only messages whose body contains this text.
+    /// Only messages with this id.
+    id: Option<String>,
+    /// Only messages with this header, as `NAME=VALUE`.
+    header: Option<String>,
+    /// Only messages published at or after this time.
+    #[cfg_attr(test, param(value_type = Option<String>))]
+    since: Option<Time>,
+    /// Only messages published before this time.
+    #[cfg_attr(test, param(value_type = Option<String>))]
+    until: Option<Time>,
+    /// Only messages whose body contains this text. JSON strings also match without their escapes.
     contains: Option<String>,
+    /// Only messages whose last failure is of this kind, as `parked?by_kind=true` lists it.
+    kind: Option<String>,
     /// Only messages whose last failure has this reason; empty for those without one.
     reason: Option<String>,
     /// Cuts bodies to this size.
@@ -177,10 +124,10 @@ struct FoundMessage {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct FoundMessages {
-    /// By position.
+    /// In the order of the scan.
     messages: Vec<FoundMessage>,
     /// Absent at the end of the queue. Otherwise pass it as `from`, even if this page is empty: one request
-    /// scans at most 20,000 messages.
+    /// scans a bounded number of messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
 }
@@ -195,14 +142,36 @@ async fn search(
     Path((queue, subscription)): Source,
     Query(query): Query<SearchQuery>,
 ) -> Result<Response> {
+    let header = query.header.map(|header| {
+        let (name, value) =
+            header.split_once('=').ok_or_else(|| Problem::field("header", "must be NAME=VALUE"))?;
+        Ok::<_, Problem>(message::Header { name: name.into(), value: value.to_owned().into() })
+    });
+    let filter =
+        Filter { subject: query.subject.unwrap_or_default(), headers: Vec::from_iter(header.transpose()?) };
+    let end = position_at(&caller, &queue, query.until).await?;
+    if end == Some(1) {
+        return caller.large(&FoundMessages { messages: Vec::new(), next: None });
+    }
     let selector = Selector {
-        from_position: query.from.unwrap_or(0),
-        to_position: 0,
+        from_position: position_at(&caller, &queue, query.since).await?.unwrap_or(0),
+        to_position: end.map_or(0, |end| end - 1),
         key: bytes_in("key", query.key, query.key_base64)?,
-        filter: query.subject.map(|subject| Filter { subject, headers: Vec::new() }),
+        filter: unless_default(filter),
     };
-    let (states, contains) = (query.state.unwrap_or_default().each(), query.contains.unwrap_or_default());
-    let search = Search { queue, subscription, states, selector, reason: query.reason, contains, resume: 0 };
+    let search = Search {
+        queue,
+        subscription,
+        states: query.state.unwrap_or_default().each(),
+        selector,
+        reason: query.reason,
+        kind: query.kind,
+        contains: query.contains.unwrap_or_default(),
+        id: query.id,
+        newest_first: query.newest_first.unwrap_or(false),
+        resume: query.from.unwrap_or(0),
+        ..Search::default()
+    };
     let mut sizes = Vec::new();
     let cut = |message: &mut message::Message| {
         sizes.push(message.body.len());
@@ -211,10 +180,21 @@ async fn search(
     let found = caller.service().search(&caller.context, &search, query.count.unwrap_or(0), cut).await?;
     let shown = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
         message: excerpt((peeked.position, peeked.published_at_ms), message, size),
-        progress: progress(&search, peeked),
+        progress: progress((&search.queue, &search.subscription), peeked),
     };
     let messages = found.messages.into_iter().zip(sizes).map(shown).collect();
     caller.large(&FoundMessages { messages, next: unless_default(found.next) })
+}
+
+/// The position of the first message that was published at or after a time.
+async fn position_at(caller: &Caller, queue: &str, time: Option<Time>) -> Result<Option<u64>> {
+    let Some(Time(at)) = time else { return Ok(None) };
+    let start = command::Start { kind: StartKind::Time.into(), at };
+    match caller.service().read_page(&caller.context, queue, &start, 1).await {
+        // It is in the future.
+        Err(QueryError::Refused(Refusal::Invalid { field: "start", .. })) => Ok(Some(u64::MAX)),
+        page => Ok(Some(page?.from.max(1))),
+    }
 }
 
 /// The queue and the position in a route.
@@ -259,7 +239,12 @@ async fn show_message(
         let selector = Selector { from_position: position, to_position: position, ..Selector::default() };
         let search = Search { queue: queue.clone(), subscription: sub.name, selector, ..Search::default() };
         let found = caller.service().search(&caller.context, &search, 1, |it| it.body.clear()).await?;
-        subscriptions.extend(found.messages.into_iter().map(|(peeked, _)| progress(&search, peeked)));
+        subscriptions.extend(
+            found
+                .messages
+                .into_iter()
+                .map(|(peeked, _)| progress((&search.queue, &search.subscription), peeked)),
+        );
     }
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();

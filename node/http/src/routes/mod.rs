@@ -5,9 +5,11 @@ mod cluster;
 mod consumers;
 mod exchanges;
 mod explain;
+mod find;
 mod kv;
 mod messages;
 mod namespaces;
+mod options;
 mod overview;
 mod parked;
 mod publish;
@@ -16,6 +18,7 @@ mod read;
 mod receive;
 mod schedules;
 mod session;
+mod status;
 mod subscriptions;
 mod transact;
 mod users;
@@ -33,9 +36,11 @@ pub const ALL: &[&[Route]] = &[
     consumers::ROUTES,
     exchanges::ROUTES,
     explain::ROUTES,
+    find::ROUTES,
     kv::ROUTES,
     messages::ROUTES,
     namespaces::ROUTES,
+    options::ROUTES,
     overview::ROUTES,
     parked::ROUTES,
     publish::ROUTES,
@@ -44,6 +49,7 @@ pub const ALL: &[&[Route]] = &[
     receive::ROUTES,
     schedules::ROUTES,
     session::ROUTES,
+    status::ROUTES,
     subscriptions::ROUTES,
     transact::ROUTES,
     users::ROUTES,

@@ -22,6 +22,8 @@ pub const ROUTES: &[Route] = routes![parked_reasons, redrive, discard];
 struct ReasonsQuery {
     /// From this position on.
     from: Option<u64>,
+    /// Groups reasons that differ only in numbers, ids and quoted text, which `reason` then shows as `…`.
+    by_kind: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -56,7 +58,8 @@ async fn parked_reasons(
 ) -> Result<Response> {
     let selector = Selector { from_position: query.from.unwrap_or(0), ..Selector::default() };
     let search = Search { queue, subscription, selector, ..Search::default() };
-    let found = caller.service().parked_groups(&caller.context, search).await?;
+    let found =
+        caller.service().parked_groups(&caller.context, search, query.by_kind.unwrap_or(false)).await?;
     let shown = |(reason, Group { messages, first_position, last_failed_ms })| ParkedReason {
         reason,
         messages,
@@ -100,7 +103,15 @@ struct UnparkRequest {
     #[serde(default, deserialize_with = "not_null")]
     #[cfg_attr(test, schema(nullable = false))]
     reason: Option<String>,
-    /// Spreads the work over time. Not together with `reason`.
+    /// The kind of that reason, as `by_kind` lists it.
+    #[serde(default, deserialize_with = "not_null")]
+    #[cfg_attr(test, schema(nullable = false))]
+    kind: Option<String>,
+    /// Only these messages.
+    #[serde(default, deserialize_with = "not_null")]
+    #[cfg_attr(test, schema(nullable = false, min_items = 1, max_items = 1000))]
+    positions: Option<Vec<u64>>,
+    /// Spreads the work over time. Not together with `reason`, `kind` or `positions`.
     #[serde(default)]
     per_second: u32,
     /// Only counts the messages.
@@ -118,7 +129,7 @@ struct Unparked {
     messages: u64,
     /// Whether the cluster continues with more in the background.
     background: bool,
-    /// A dry run or a selection by reason scans at most 20,000 messages. If this is set, repeat the request
+    /// A dry run or a selection by reason, kind or positions scans at most 20,000 messages. If this is set, repeat the request
     /// with it as `resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
@@ -164,12 +175,22 @@ async fn unpark(
     given: UnparkRequest,
     action: Action,
 ) -> Result<Unparked> {
-    let (selector, service) = (selector(&given)?, caller.service());
-    let UnparkRequest { reason, per_second, dry_run, resume, .. } = given;
-    if reason.is_some() && per_second != 0 {
-        return Err(Problem::field("per_second", "cannot be combined with reason"));
+    let (mut selector, service) = (selector(&given)?, caller.service());
+    let UnparkRequest { reason, kind, positions, per_second, dry_run, resume, .. } = given;
+    let scans = reason.is_some() || kind.is_some() || positions.is_some();
+    if scans && per_second != 0 {
+        return Err(Problem::field("per_second", "cannot be combined with reason, kind or positions"));
     }
-    if reason.is_none() && !dry_run {
+    if let Some(positions) = &positions {
+        let (Some(first @ 1..), Some(last), ..=1000) =
+            (positions.iter().min(), positions.iter().max(), positions.len())
+        else {
+            return Err(Problem::field("positions", "must list 1 to 1000 positions, each at least 1"));
+        };
+        selector.from_position = selector.from_position.max(*first);
+        selector.to_position = unless_default(selector.to_position).map_or(*last, |to| to.min(*last));
+    }
+    if !scans && !dry_run {
         if resume != 0 {
             return Err(Problem::field("resume", "applies only to a dry run or a selection by reason"));
         }
@@ -178,7 +199,9 @@ async fn unpark(
         let done = service.unpark(&caller.context, command).await?;
         return Ok(Unparked { messages: done.messages, background: done.job != 0, next: None });
     }
-    let search = Search { queue, subscription, selector, reason, resume, ..Search::default() };
+    let positions = positions.unwrap_or_default();
+    let search =
+        Search { queue, subscription, selector, reason, kind, positions, resume, ..Search::default() };
     let (messages, next) = match dry_run {
         true => service.count_parked(&caller.context, search).await?,
         false => service.unpark_found(&caller.context, search, action).await?,

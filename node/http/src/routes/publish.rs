@@ -110,10 +110,16 @@ async fn store(
     if messages.is_empty() {
         return Err(Problem::field("messages", "must not be empty"));
     }
-    let messages: Vec<Bytes> = messages.into_iter().map(|message| encode(&message)).collect();
-    let parts = [b"publish", queue.as_bytes()].into_iter().chain(messages.iter().map(AsRef::as_ref));
+    let mut encoded: Vec<Bytes> = messages.iter().map(encode).collect();
+    let parts = [b"publish", queue.as_bytes()].into_iter().chain(encoded.iter().map(AsRef::as_ref));
     let once = idempotency(caller, headers, parts)?;
-    Ok(caller.service().publish(&caller.context, queue, messages, once.as_ref()).await?)
+    // After the fingerprint, because a retry has another trace context.
+    for (mut message, encoded) in messages.into_iter().zip(&mut encoded) {
+        if raw_message::add_trace_context(headers, &mut message) {
+            *encoded = encode(&message);
+        }
+    }
+    Ok(caller.service().publish(&caller.context, queue, encoded, once.as_ref()).await?)
 }
 
 /// Stores messages in a queue, and answers with their receipts.
@@ -138,7 +144,7 @@ pub async fn to_queue(
 /// The request's body becomes the message's body, unless its content type is that of a batch.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(IdempotencyKey, MessageHeaders),
-    request_body(content((Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
+    request_body(content((Raw = "application/octet-stream"), (Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
     responses((status = CREATED, description = "Stored.", body = Published))))]
 async fn publish(caller: Caller, Path(queue): Path<String>, body: MessagesBody) -> Result<Response> {
     to_queue(&caller, queue, &body.headers, messages(&body)?).await
@@ -146,7 +152,7 @@ async fn publish(caller: Caller, Path(queue): Path<String>, body: MessagesBody) 
 
 /// Publish to every queue with a route for a subject
 #[cfg_attr(test, utoipa::path(post, path = "/v1/publish/{subject}", tag = "messages", params(IdempotencyKey, MessageHeaders),
-    request_body(content((Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
+    request_body(content((Raw = "application/octet-stream"), (Raw = "*/*"), (Batch = "application/vnd.quorate.batch+json"))),
     responses((status = CREATED, description = "Stored in all of the queues.", body = Routed))))]
 async fn publish_routed(caller: Caller, Path(subject): Path<String>, body: MessagesBody) -> Result<Response> {
     let (mut messages, _) = messages(&body)?;

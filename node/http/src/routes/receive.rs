@@ -174,7 +174,7 @@ async fn settle_in(
     {
         return Err(Problem::field("lease", format!("{} is not of {queue}/{subscription}", other.lease)));
     }
-    let ranges = all.iter().map(Settlement::range).collect();
+    let ranges = all.iter().map(Settlement::range).collect::<Result<_>>()?;
     let results = caller.service().settle_leases(&caller.context, (&queue, &subscription), ranges).await?;
     let results = all.into_iter().zip(results).map(|(one, result)| SettleResult {
         lease: one.lease,

@@ -3,16 +3,18 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
+use quorate_node::service::reason::Reason;
 use quorate_node::service::schedules;
 use serde::{Deserialize, Serialize};
 
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::json::message::{Content, NewMessage, decode, encode};
 use crate::json::values::{Time, unless_default};
-use crate::problem::Result;
+use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] = routes![list_schedules, put_schedule, delete_schedule];
+pub const ROUTES: &[Route] =
+    routes![list_schedules, put_schedule, delete_schedule, pause_schedule, resume_schedule];
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -49,6 +51,7 @@ struct Schedule {
     /// Why it cannot publish.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
+    paused: bool,
 }
 
 #[derive(Serialize)]
@@ -60,11 +63,21 @@ struct Schedules {
 }
 
 fn shown(stored: schedules::Schedule) -> Result<Schedule> {
-    let schedules::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem } =
-        stored;
+    let schedules::Schedule {
+        name,
+        cron,
+        time_zone,
+        queue,
+        message,
+        skip_missed,
+        next_ms,
+        last_ms,
+        problem,
+        paused,
+    } = stored;
     let (next_at, last_at) = (Time::unless_zero(next_ms), Time::unless_zero(last_ms));
     let (message, problem) = (decode(message)?.into(), unless_default(problem));
-    Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_at, last_at, problem })
+    Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_at, last_at, problem, paused })
 }
 
 /// List schedules
@@ -95,4 +108,26 @@ async fn put_schedule(
 async fn delete_schedule(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     caller.service().delete_schedule(&caller.context, &name).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Pause a schedule
+#[cfg_attr(test, utoipa::path(post, path = "/v1/schedules/{schedule}/pause", tag = "schedules",
+    responses((status = NO_CONTENT, description = "It publishes nothing until it is resumed."))))]
+async fn pause_schedule(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    set_paused(&caller, &name, true).await
+}
+
+/// Resume a schedule
+#[cfg_attr(test, utoipa::path(post, path = "/v1/schedules/{schedule}/resume", tag = "schedules",
+    responses((status = NO_CONTENT, description = "Occurrences during the pause are left out."))))]
+async fn resume_schedule(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
+    set_paused(&caller, &name, false).await
+}
+
+async fn set_paused(caller: &Caller, name: &str, paused: bool) -> Result<StatusCode> {
+    match caller.service().pause_schedule(&caller.context, name, paused).await? {
+        true => Ok(StatusCode::NO_CONTENT),
+        false => Err(Problem::new(Reason::UnknownKey, format!("schedule {name:?} does not exist"))
+            .action("list the schedules")),
+    }
 }

@@ -8,6 +8,7 @@ use quorate_machine::read::SubInfo;
 use quorate_machine::reply::Refusal;
 use serde::{Deserialize, Serialize};
 
+use super::options::SubscriptionOptions;
 #[cfg(test)]
 use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{etag, if_match, with_any};
@@ -40,6 +41,7 @@ pub struct Subscription {
     revision: u64,
     paused: bool,
     settings: SubscriptionSettings,
+    options: SubscriptionOptions,
     stats: Stats,
     /// The first position that is not done.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,12 +65,13 @@ struct Subscriptions {
 pub async fn all(caller: &Caller, queue: &str) -> Result<Vec<Subscription>> {
     let (found, _) = caller.service().subs(&caller.context, queue).await?;
     let rates = caller.service().current_rates(&caller.context);
-    let shown = |SubInfo { name, settings, filter, forward, revision, paused, stat }| Subscription {
+    let shown = |SubInfo { name, settings, filter, options, forward, revision, paused, stat }| Subscription {
         stats: Stats::new(&stat, rates.of(queue, &name)),
         name,
         revision,
         paused,
         settings: SubscriptionSettings::of((settings, filter, forward)),
+        options: options.into(),
         first_position: unless_default(stat.first_position),
         last_position: stat.last_position,
         expired: stat.counts.expired,

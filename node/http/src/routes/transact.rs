@@ -72,6 +72,9 @@ struct Cancel {
     /// Goes on if there is no such delayed message.
     #[serde(default)]
     if_delayed: bool,
+    /// Also cancels a message that is ready, leased, retrying or parked.
+    #[serde(default)]
+    in_any_state: bool,
 }
 
 /// Removes a parked message from its subscription.
@@ -125,15 +128,20 @@ struct Committed {
 async fn transact(caller: Caller, body: MessagesBody) -> Result<impl IntoResponse> {
     let TransactRequest { require, settle, cancel, take_parked, publish, put } = parse_json(&body.bytes)?;
     let once = idempotency(&caller, &body.headers, [b"transact", &body.bytes[..]])?;
-    let lease = |one: Settlement| (one.lease.queue.clone(), one.lease.subscription.clone(), one.range());
-    let cancelled =
-        |Cancel { queue, position, id, if_delayed }| command::Cancel { queue, position, id, if_delayed };
+    let lease = |one: Settlement| Ok((one.lease.queue.clone(), one.lease.subscription.clone(), one.range()?));
+    let cancelled = |Cancel { queue, position, id, if_delayed, in_any_state }| command::Cancel {
+        queue,
+        position,
+        id,
+        if_delayed,
+        in_any_state,
+    };
     let taken =
         |TakeParked { queue, subscription, position }| command::TakeParked { queue, subscription, position };
     let (publish, first_indexes) = batches(publish)?;
     let transaction = Transaction {
         require: require.into_iter().map(precondition).collect::<Result<_>>()?,
-        settle: settle.into_iter().map(lease).collect(),
+        settle: settle.into_iter().map(lease).collect::<Result<_>>()?,
         cancel: cancel.into_iter().map(cancelled).collect(),
         take_parked: take_parked.into_iter().map(taken).collect(),
         publish,

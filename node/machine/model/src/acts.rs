@@ -36,6 +36,7 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         Op::Reschedule(one) => (Act::RescheduleMessage, here(&one.namespace), one.queue.clone()),
         Op::CreateSub(one) => (Act::CreateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
         Op::UpdateSub(one) => (Act::UpdateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
+        Op::SetSubOptions(one) => (Act::UpdateSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
         Op::DeleteSub(one) => (Act::DeleteSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
         Op::Seek(one) => (Act::SeekSubscription, here(&one.namespace), sub(&one.queue, &one.name)),
         Op::Pause(one) if one.paused => {

@@ -91,6 +91,15 @@ impl Sub {
         left: &mut u64,
         effects: &mut Vec<Effect>,
     ) {
+        if self.is_limited() {
+            while *left > 0
+                && let Some((position, consumer)) = self.next_within_limits(sizes, consumers)
+            {
+                self.give(position, consumer, now_ms, effects);
+                (self.served_last, *left) = (consumer, *left - 1);
+            }
+            return;
+        }
         if self.order() == Order::Total {
             // The one that attached first has the lowest id.
             let Some(active) = consumers.first() else { return };
@@ -125,6 +134,20 @@ impl Sub {
         }
     }
 
+    /// The first message that the limits allow, suspects before others, and the consumer whose turn it is.
+    fn next_within_limits(&self, sizes: &Sizes, consumers: &[Credited]) -> Option<(u64, u64)> {
+        let allowed = self.on_offer().into_iter().filter(|position| self.allows(*position));
+        let position = allowed.min_by_key(|position| !self.row(*position).is_suspect())?;
+        let (is_suspect, mut all) = (self.row(position).is_suspect(), self.waiting(sizes, consumers));
+        if self.order() == Order::Total {
+            all.retain(|one| Some(one) == consumers.first());
+        } else if !is_suspect {
+            all.sort_by_key(|(.., priority)| Reverse(*priority));
+        }
+        let taker = all.into_iter().take(16).find(|one| !is_suspect || self.held(one.0).is_empty())?;
+        Some((position, taker.0))
+    }
+
     /// How many more messages a consumer may have, if they are not too long.
     fn free(&self, sizes: &Sizes, (consumer, credit, credit_bytes, _): Credited) -> usize {
         let held = self.held(consumer);
@@ -134,6 +157,7 @@ impl Sub {
     }
 
     fn give(&mut self, position: u64, consumer: u64, now_ms: u64, effects: &mut Vec<Effect>) {
+        self.spend(position, now_ms);
         self.last_token = (self.last_token + 1).max(self.numbers_from);
         let (token, deadline_ms) = (self.last_token, now_ms.saturating_add(self.settings.lease_ms));
         self.row_mut(position).at = At::Leased { consumer, token, deadline_ms };

@@ -1,5 +1,6 @@
 //! Compares the state machine's responses, effects and state with the reference model's.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use quorate_machine::Applied;
@@ -95,7 +96,8 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         let Retain { for_ms, bytes, count, latest_per_key, .. } = queue.settings.retain;
         for_ms > 0 && (bytes > 0 || count > 0 || latest_per_key)
     };
-    let may_be_early = naive.queues.values().any(|queue| queue.is_unswept || has_other_bounds(queue));
+    let may_be_early =
+        naive.had_options || naive.queues.values().any(|queue| queue.is_unswept || has_other_bounds(queue));
     let is_early = given.is_some_and(|given| expected.is_none_or(|expected| given < expected));
     if may_be_early && (is_at_once || is_early) {
         return Ok(());
@@ -145,6 +147,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
                 peeks(store, naive, (name, sub_name), (queue, sub), Some(state))?;
             }
             held(store, naive, sub)?;
+            statuses(store, naive, (name, sub_name), (queue, sub))?;
         }
     }
     namespaces(store, naive)?;
@@ -159,6 +162,23 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         .map(|(id, row)| (*id, row.generation, row.credit, row.session_timeout_ms))
         .collect();
     same("consumers", &listed, &expected)
+}
+
+/// A subscription's options, and the status of each id that it has met.
+fn statuses(
+    store: &impl Read,
+    naive: &Naive,
+    ((namespace, queue), name): ((&str, &str), &str),
+    of: (&Queue, &Sub),
+) -> Same {
+    same("options", &read::sub_options(store, namespace, queue, name).map_err(failed)?, &of.1.options)?;
+    let ids: BTreeSet<&str> = of.1.rows.iter().map(|row| &*row.id).filter(|id| !id.is_empty()).collect();
+    // What is not scanned yet may turn out to be gone.
+    for id in ids.into_iter().filter(|_| !of.1.is_behind()) {
+        let found = read::status(store, namespace, (queue, name), id).map_err(failed)?;
+        same(&format!("the status of {id:?} in {queue}/{name}"), &found, &naive.status(of, id))?;
+    }
+    Ok(())
 }
 
 /// The record of acts, in pages, and from a time on.
@@ -319,6 +339,7 @@ fn queues_of(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
 fn subs(store: &impl Read, naive: &Naive, (namespace, name): (&str, &str), queue: &Queue) -> Same {
     let listed = read::subs(store, namespace, name).map_err(failed)?;
     let info = |(name, sub): (&String, &Sub)| SubInfo {
+        options: sub.options.clone(),
         name: name.clone(),
         settings: sub.settings,
         filter: sub.filter.clone(),

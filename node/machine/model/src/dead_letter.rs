@@ -1,10 +1,13 @@
 //! Dead-letter exchanges.
 
+use std::collections::BTreeSet;
+
 use quorate_machine::command::DeadLetter;
-use quorate_machine::limits::{DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
+use quorate_machine::limits::{CLASS_HEADERS_MAX, DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::tables::Blocked;
 
+use crate::exchanges::headers_of;
 use crate::forward::Sent;
 use crate::given_up::Unsent;
 use crate::naive::{self, Naive};
@@ -33,6 +36,16 @@ fn take(message: &mut Message, name: &str) -> Vec<String> {
 fn unrejected(deaths: &[String]) -> Vec<&str> {
     let recent = deaths.iter().take_while(|death| death.lines().nth(1) != Some("parked"));
     recent.filter_map(|death| death.lines().next()).collect()
+}
+
+/// The routing keys of a dead letter, and the values of these headers.
+pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
+    let values = |name: &String| {
+        let own =
+            Vec::from_iter(headers_of(copy, true).into_iter().filter(|(one, _)| *one == name.as_bytes()));
+        (own.is_empty(), BTreeSet::from_iter(own.into_iter().flat_map(|(_, value)| value)))
+    };
+    format!("{:?} {:?}", copy.routing_keys(), Vec::from_iter(names.iter().map(values)))
 }
 
 impl Naive {
@@ -138,10 +151,18 @@ impl Naive {
         result
     }
 
+    /// The coarsest class, after its own, in which dead letters like this one wait.
+    pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
+        let names = &self.queues.values().find(|queue| queue.id == one.from.0)?.class_headers;
+        let all = (0..=names.len()).map(|count| class_of(copy, &names[..count]));
+        let mut finer = Vec::from_iter(all.rev().take_while(|class| one.class.as_ref() != Some(class)));
+        finer.retain(|class| self.outbox_of(&Unsent { class: Some(class.clone()), ..one.clone() }).is_some());
+        finer.pop()
+    }
+
     /// A dead letter waits with its class, unless the cause blocks every class.
     fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<Sent> {
         let (namespace, name) = (parts(&one.to).0, copy.exchange().to_string());
-        let class = self.class_of(namespace, copy);
         let leads_on = self.topology(namespace).is_ok_and(|all| {
             all.bindings.iter().any(|(binding, _)| binding.source == name)
                 || all.exchanges.get(&name).is_some_and(|(exchange, _)| !exchange.alternate.is_empty())
@@ -150,8 +171,17 @@ impl Naive {
             Blocked::Unspecified => false,
             _ => name.is_empty() || why == Blocked::Unroutable && leads_on,
         };
-        let aside = Unsent { class: Some(class.clone()), ..one.clone() };
-        if one.class != aside.class && (is_own || self.outbox_of(&aside).is_some()) {
+        let (mut class, named) = (self.waiting_class(one, copy), self.named_headers(namespace, copy));
+        if let Some(queue) = self.queues.values_mut().find(|queue| queue.id == one.from.0)
+            && is_own
+            && class.is_none()
+        {
+            let new = Vec::from_iter(named.into_iter().filter(|name| !queue.class_headers.contains(name)));
+            queue.class_headers.extend(new);
+            queue.class_headers.truncate(CLASS_HEADERS_MAX);
+            class = Some(class_of(copy, &queue.class_headers));
+        }
+        if let Some(class) = class.filter(|class| one.class.as_ref() != Some(class)) {
             return Some(Sent::Aside(why, class));
         }
         (why != Blocked::Unspecified).then_some(Sent::Blocked(why))

@@ -70,7 +70,7 @@ fn is_topic(pattern: &[&str], key: &[&str]) -> bool {
 }
 
 /// The headers that bindings see. Since version 6, those include packed ones and the summary of deaths.
-fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
+pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
     let mut all: Vec<_> =
         message.headers.iter().map(|one| (one.name.as_bytes(), Some(&one.value[..]))).collect();
     if has_outboxes {
@@ -197,16 +197,9 @@ impl Naive {
         }
     }
 
-    /// What decides where a message goes: its keys, and the headers that bindings on its way look at.
-    pub(crate) fn class_of(&self, namespace: &str, message: &Message) -> String {
-        let (named, mut headers) =
-            (self.walk(namespace, message, false).1, BTreeMap::<_, BTreeSet<_>>::new());
-        for (name, value) in headers_of(message, true) {
-            if named.iter().any(|one| one.as_bytes() == name) {
-                headers.entry(name).or_default().extend(value);
-            }
-        }
-        format!("{:?} {headers:?}", message.routing_keys())
+    /// The headers that the bindings on the way of a message look at.
+    pub(crate) fn named_headers(&self, namespace: &str, message: &Message) -> BTreeSet<String> {
+        self.walk(namespace, message, false).1
     }
 
     /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.

@@ -7,6 +7,7 @@ use quorate_machine::message::Message;
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
 
+use crate::dead_letter::class_of;
 use crate::forward::Sent;
 use crate::given_up::Unsent;
 use crate::naive::Naive;
@@ -93,15 +94,21 @@ impl Naive {
         let (messages, name) = one.routed.clone().expect("it is routed");
         let found = self.queue(parts(&one.to).0, &name).ok().filter(|queue| queue.namespace == one.namespace);
         let id = found.map(|queue| queue.id);
+        let waits_in = |of: &Unsent| {
+            (of.class.is_none() && !of.is_published()).then(|| self.waiting_class(of, &messages[0])).flatten()
+        };
         if one.only.is_some() {
+            if let Some(class) = waits_in(one) {
+                return Sent::Aside(Blocked::Unspecified, class);
+            }
             let is_here = self.space(parts(&one.to).0).is_ok_and(|space| space.id == one.namespace);
             let leads =
                 |checks| is_here && self.reached(parts(&one.to).0, &messages[0], checks).contains(&name);
             if one.is_stopped && !leads(true) {
-                return if leads(false) {
-                    Sent::Blocked(Blocked::NotPermitted)
-                } else {
-                    Sent::Dropped("its binding was removed")
+                return match one.class {
+                    _ if !leads(false) => Sent::Dropped("its binding was removed"),
+                    None => Sent::Aside(Blocked::NotPermitted, class_of(&messages[0], &[])),
+                    Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 };
             }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
@@ -114,10 +121,8 @@ impl Naive {
             _ => {}
         }
         let (mut rest, mut why) = (&messages[..], Blocked::NoQueue);
-        if self.outbox_of(&own).is_some() {
+        if one.is_stopped || self.outbox_of(&own).is_some() || waits_in(&own).is_some() {
             why = Blocked::Unspecified;
-        } else if one.is_stopped {
-            why = Blocked::NotPermitted;
         } else if let Some(id) = id {
             if rest.len() > 1 && !one.singly && self.store(one, (id, &name), rest) == Sent::Stored {
                 return Sent::Stored;

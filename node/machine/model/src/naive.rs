@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings, User,
+    Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings, SubOptions,
+    User,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::message;
@@ -118,6 +119,14 @@ pub struct Row {
     pub leases: u32,
     /// Its last failures that left a reason.
     pub failures: Vec<Failure>,
+    /// Its id; may be empty.
+    pub id: String,
+    /// Its headers.
+    pub headers: Vec<message::Header>,
+    /// For whom its latest lease counted; 0: nobody.
+    pub tenant: u64,
+    /// What a consumer reported last.
+    pub progress: Bytes,
     /// It was parked itself, or its time came while its key was parked: it does not expire any more.
     pub is_kept: bool,
 }
@@ -174,6 +183,14 @@ pub struct Sub {
     pub following: BTreeMap<u64, Vec<Lease>>,
     /// What became of its messages since it began or was moved last.
     pub counts: Counts,
+    /// Its options, with the defaults filled in.
+    pub options: SubOptions,
+    /// It has or had a rate or concurrency limit.
+    pub had_limits: bool,
+    /// By tenant: when its bucket is full again in nanoseconds, and until when it counts as empty.
+    pub buckets: BTreeMap<u64, (u128, Option<u64>)>,
+    /// The finished messages, by id.
+    pub statuses: BTreeMap<String, crate::status::Record>,
     /// What became of its messages.
     pub traced: Vec<Event>,
 }
@@ -220,6 +237,8 @@ pub struct Queue {
     pub declared: crate::lifetime::Declared,
     /// Why it refuses publishes, if it has too many pending copies.
     pub pressure: Option<Refusal>,
+    /// The headers that tell its waiting dead letters apart.
+    pub class_headers: Vec<String>,
 }
 
 /// A consumer session.
@@ -367,6 +386,8 @@ pub struct Naive {
     pub told: Option<Vec<Step>>,
     /// What the machine got done that was not to be done yet.
     pub wrong: Option<String>,
+    /// A subscription has had options, so the machine may have timers that only delete rows.
+    pub had_options: bool,
     /// A deleted queue or ended producer waits for a tick.
     pub unswept: bool,
     pub(crate) last_queue: u64,

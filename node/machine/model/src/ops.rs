@@ -32,6 +32,7 @@ impl Naive {
     pub fn end(&mut self) {
         self.forward_all();
         self.assign_all();
+        self.date_statuses();
     }
 
     /// Applies an entry of the log, of what is due as much as the machine says that it did.
@@ -73,6 +74,7 @@ impl Naive {
             Op::DeclareExchange(command) => self.declare_exchange(command),
             Op::RemoveExchange(command) => self.remove_exchange(command),
             Op::Bind(command) => self.bind(command),
+            Op::SetSubOptions(command) => self.set_sub_options(command),
             Op::Tick(_) => self.tick(),
             Op::PutUser(command) => self.put_user(command),
             Op::PutNamespace(command) => self.put_namespace(command),

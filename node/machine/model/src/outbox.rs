@@ -120,7 +120,7 @@ impl Naive {
 
     fn drain(&mut self, id: u64, most: u64) {
         let Some(mut outbox) = self.outboxes.remove(&id) else { return };
-        let mut blocked = Blocked::Unspecified;
+        let (mut blocked, from) = (Blocked::Unspecified, outbox.copies[0].from.0);
         outbox.copies.iter_mut().for_each(|one| one.has_waited |= outbox.blocked == Blocked::Unroutable);
         for _ in 0..most {
             let Some(one) = outbox.copies.front().filter(|_| blocked == Blocked::Unspecified) else { break };
@@ -155,6 +155,11 @@ impl Naive {
         if let Some(one) = outbox.copies.front() {
             outbox.schedule(self.now_ms, blocked, self.outboxes_of(one.from.0));
             self.outboxes.insert(id, outbox);
+        } else if self.outboxes_of(from) == 0 {
+            self.queues
+                .values_mut()
+                .filter(|queue| queue.id == from)
+                .for_each(|queue| queue.class_headers.clear());
         }
     }
 

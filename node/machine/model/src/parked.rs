@@ -32,11 +32,22 @@ impl Sub {
 
     /// Remembers why a message failed, if that was said.
     pub(crate) fn note(&mut self, position: u64, reason: &str, now_ms: u64) {
-        if reason.is_empty() {
+        self.note_failure(position, (reason, ""), now_ms);
+    }
+
+    /// The same with a stack trace, which replaces the earlier one.
+    pub(crate) fn note_failure(&mut self, position: u64, (reason, stack): (&str, &str), now_ms: u64) {
+        if reason.is_empty() && stack.is_empty() {
             return;
         }
         let row = self.row_mut(position);
-        row.failures.push(Failure { time_ms: now_ms, attempt: row.attempt, reason: reason.into() });
+        row.failures.iter_mut().filter(|_| !stack.is_empty()).for_each(|earlier| earlier.stack.clear());
+        row.failures.push(Failure {
+            time_ms: now_ms,
+            attempt: row.attempt,
+            reason: reason.into(),
+            stack: stack.into(),
+        });
         if row.failures.len() > FAILURES_MAX {
             row.failures.remove(0);
         }

@@ -63,7 +63,7 @@ impl Queue {
         let ((max_length, max_bytes), sub) = (self.limits_on_ready(OnFull::DropOldest)?, &self.subs[name]);
         let (length, bytes) = self.ready(sub);
         let turn = |row: &&Row| match sub.order() {
-            Order::None => (!row.is_suspect(), Reverse(row.priority), row.position),
+            Order::None if !sub.had_limits => (!row.is_suspect(), Reverse(row.priority), row.position),
             _ => (false, Reverse(0), row.position),
         };
         let next = sub.open().filter(|row| row.at == At::Ready).min_by_key(turn)?;
@@ -97,7 +97,13 @@ impl Naive {
     pub fn over_limit(&self) -> Vec<(String, String)> {
         let all =
             self.queues.iter().flat_map(|(path, queue)| queue.subs.keys().map(move |sub| (path, queue, sub)));
-        all.filter(|(_, queue, sub)| queue.surplus(sub).is_some())
+        let is_handing_over = |sub: &Sub| {
+            let own = Vec::from_iter(
+                self.consumers.values().filter(|one| (one.queue, one.sub) == (sub.queue, sub.id)),
+            );
+            sub.single_active && matches!(own[..], [first, _, ..] if first.credit == 0)
+        };
+        all.filter(|(_, queue, sub)| queue.surplus(sub).is_some() && !is_handing_over(&queue.subs[*sub]))
             .map(|(path, _, sub)| (path.clone(), sub.clone()))
             .collect()
     }

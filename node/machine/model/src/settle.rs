@@ -100,13 +100,14 @@ impl Sub {
         effects: &mut Vec<Effect>,
     ) -> Vec<Left> {
         let (mut back, mut left) = (Vec::new(), Vec::new());
+        let failure = reason.split_once('\0').filter(|_| is_current).unwrap_or((reason, ""));
         for position in held {
             match range.outcome() {
                 To::Unspecified | To::Extend => {}
                 To::Ack => self.trace(*position, EventKind::Acknowledged, ""),
                 To::Release => self.trace(*position, EventKind::Released, ""),
-                To::Retry => self.trace(*position, EventKind::Failed, reason),
-                To::Park => self.trace(*position, EventKind::Parked, reason),
+                To::Retry => self.trace(*position, EventKind::Failed, failure.0),
+                To::Park => self.trace(*position, EventKind::Parked, failure.0),
             }
             let went = match range.outcome() {
                 To::Unspecified => panic!("such a range is refused"),
@@ -129,11 +130,11 @@ impl Sub {
                 ),
                 To::Release => self.go_back(*position, At::Ready, now_ms),
                 To::Retry if range.delay_ms == 1 && is_current => {
-                    self.note(*position, reason, now_ms);
+                    self.note_failure(*position, failure, now_ms);
                     self.fail(*position, At::Ready, now_ms)
                 }
                 To::Retry => {
-                    self.note(*position, reason, now_ms);
+                    self.note_failure(*position, failure, now_ms);
                     let delay_ms = match range.delay_ms {
                         0 => self.backoff_ms(*position, range.first_token, now_ms),
                         given => given,
@@ -141,7 +142,7 @@ impl Sub {
                     self.fail(*position, At::Retrying { at_ms: now_ms.saturating_add(delay_ms) }, now_ms)
                 }
                 To::Park => {
-                    self.note(*position, reason, now_ms);
+                    self.note_failure(*position, failure, now_ms);
                     let at = self.row(*position).at;
                     let discards =
                         matches!(at, At::Leased { consumer, .. } if discarding.contains(&consumer));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_machine::command::{
     CreateSub, DeleteSub, Filter, Forward, ForwardOn, Order, Pause, Seek, Settings, Start, StartKind,
-    UpdateSub,
+    SubOptions, UpdateSub,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::read::Counts;
@@ -36,6 +36,10 @@ impl Sub {
             deaths: 0,
             leases: 0,
             failures: Vec::new(),
+            id: message.content.id.clone(),
+            headers: message.content.headers.clone(),
+            tenant: 0,
+            progress: bytes::Bytes::new(),
             is_kept: false,
         });
     }
@@ -139,6 +143,10 @@ impl Queue {
             served_last: 0,
             following: BTreeMap::new(),
             counts: Counts::default(),
+            options: SubOptions::default(),
+            had_limits: false,
+            buckets: BTreeMap::new(),
+            statuses: BTreeMap::new(),
             traced: Vec::new(),
         };
         self.look_from(&mut sub, start, now_ms, told);

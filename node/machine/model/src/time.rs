@@ -36,6 +36,7 @@ impl Naive {
         match self.told.is_some() {
             true => self.carry_out_told(due),
             false => {
+                self.refill(None);
                 for one in due {
                     self.carry_out_due(one);
                 }
@@ -106,8 +107,13 @@ impl Naive {
         let behind: Vec<_> = behind.map(|queue| queue.id).collect();
         let (mut rest, mut steps) = (&due[..], 0);
         while let Some(step) =
-            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Outbox).contains(&step.kind))
+            take_first(&mut self.told, |step| (Kind::Lease..=Kind::Refill).contains(&step.kind))
         {
+            steps += 1;
+            if matches!(step.kind, Kind::Status | Kind::Refill) {
+                self.refill(Some(step));
+                continue;
+            }
             let given = Due {
                 time_ms: step.time_ms,
                 kind: step.kind,
@@ -126,7 +132,6 @@ impl Naive {
             }
             rest = &rest[before..];
             rest = &rest[self.carry_out_step(step, rest)..];
-            steps += 1;
         }
         if let Some(left) = rest.iter().find(|one| released && steps == 0 && self.is_open(**one)) {
             self.complain(format!("a tick did nothing, and {left:?} was due"));

@@ -14,6 +14,7 @@ impl Sub {
             _ => (0, 0, 0),
         };
         self.traced.push(Event { position, kind, consumer, token, attempt, reason: reason.into() });
+        self.note_outcome(position, kind);
     }
 }
 

@@ -79,8 +79,14 @@ impl Naive {
             self.queue(&command.namespace, &one.queue)?;
             let (namespace, queue, id) = (command.namespace.clone(), one.queue.clone(), one.id.clone());
             let cancel = Reschedule { namespace, queue, id, position: one.position, deliver_at_ms: 0 };
-            match self.reschedule(&cancel) {
-                Err(refusal) if !one.if_delayed => return Err(refusal),
+            let done = match one.in_any_state {
+                true => self.cancel_in_any_state(&command.namespace, one),
+                false => self.reschedule(&cancel).map(drop),
+            };
+            match done {
+                Err(refusal) if !one.if_delayed || matches!(refusal, Refusal::InUse { .. }) => {
+                    return Err(refusal);
+                }
                 _ => {}
             }
         }
@@ -162,6 +168,11 @@ impl Naive {
             now_ms,
             &mut effects,
         );
+        command
+            .reports
+            .iter()
+            .filter(|one| one.nth == nth)
+            .for_each(|one| sub.report(&lease.range, &one.value));
         self.effects.extend(effects);
         Ok(())
     }

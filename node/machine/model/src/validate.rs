@@ -3,8 +3,9 @@
 
 use quorate_machine::command::{Condition, Filter, LeaseRange, Op, Order, Outcome, SettleRange, Transact};
 use quorate_machine::limits::{
-    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX,
-    SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX,
+    MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, PROGRESS_BYTES_MAX,
+    PUBLISH_MESSAGES_MAX, REASON_BYTES_MAX, RESULT_BYTES_MAX, SETTLE_MESSAGES_MAX, SETTLE_RANGES_MAX,
+    STACK_BYTES_MAX,
 };
 use quorate_machine::reply::Refusal;
 
@@ -95,6 +96,10 @@ fn of_sessions(op: &Op) -> Result<(), Refusal> {
             reasons(&one.reasons)
         }
         Op::DeclareQueue(one) => validate(&Op::CreateQueue(one.create.clone())),
+        Op::SetSubOptions(one) => {
+            of_sub(&one.namespace, &one.queue, ("name", &one.name))?;
+            crate::limits::validate(&one.options)
+        }
         Op::RenewQueue(one) => names(&one.namespace, &[("name", &one.name)]),
         Op::RemoveQueue(one) => names(&one.namespace, &[("name", &one.name)]),
         Op::DeclareExchange(one) => {
@@ -140,7 +145,10 @@ fn counts<'a>(field: &'static str, ranges: impl Iterator<Item = &'a SettleRange>
 
 fn reasons(reasons: &[String]) -> Result<(), Refusal> {
     require(reasons.len() <= SETTLE_RANGES_MAX, "reasons")?;
-    require(reasons.iter().all(|reason| reason.len() <= REASON_BYTES_MAX), "reason")
+    reasons.iter().map(|one| one.split_once('\0').unwrap_or((one, ""))).try_for_each(|(reason, stack)| {
+        require(reason.len() <= REASON_BYTES_MAX, "reason")?;
+        require(stack.len() <= STACK_BYTES_MAX, "stack")
+    })
 }
 
 fn transact(one: &Transact) -> Result<(), Refusal> {
@@ -185,5 +193,15 @@ fn transact(one: &Transact) -> Result<(), Refusal> {
         )?;
         batch(&publish.lengths, &publish.messages)?;
     }
-    one.put.iter().try_for_each(fields::put)
+    one.put.iter().try_for_each(fields::put)?;
+    require(one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth), "report")?;
+    one.reports.iter().try_for_each(|report| {
+        let range =
+            one.settle.get(report.nth as usize).map(|lease| lease.range).filter(|range| range.count == 1);
+        match range.map(|range| range.outcome()) {
+            Some(Outcome::Ack) => require(report.value.len() <= RESULT_BYTES_MAX, "result"),
+            Some(Outcome::Extend) => require(report.value.len() <= PROGRESS_BYTES_MAX, "progress"),
+            _ => Err(invalid("report")),
+        }
+    })
 }

@@ -107,6 +107,8 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
                 );
             }
             Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => each.push(*effect),
+            // It only wakes a reader, which then reads the state.
+            Effect::StatusChanged { .. } => {}
         }
     }
     each.sort();
@@ -158,7 +160,7 @@ pub fn peek(naive: &Naive, (queue, sub): (&Queue, &Sub), from: u64, state: Optio
     rows.map(|row| peeked(naive, queue, sub, row)).filter(wanted).collect()
 }
 
-fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peeked {
+pub(crate) fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peeked {
     let holder = match row.at {
         At::Leased { consumer, .. } => naive.consumers.get(&consumer),
         _ => None,
@@ -202,7 +204,12 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
         within.next().and_then(|batch| queue.too_old_ms(batch))
     });
     let of_unused = naive.queues.values().filter_map(|queue| queue.declared.expires_at_ms);
+    let of_options = naive.queues.values().flat_map(|queue| queue.subs.values()).flat_map(|sub| {
+        let of_statuses = sub.statuses.values().filter_map(|one| Some(one.at_ms? + one.keep_ms));
+        of_statuses.chain(sub.buckets.values().filter_map(|(_, empty_until)| *empty_until))
+    });
     of_rows
+        .chain(of_options)
         .chain(of_unused)
         .chain(naive.outboxes.values().map(|outbox| outbox.due_ms))
         .chain(of_expiries)

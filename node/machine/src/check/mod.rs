@@ -5,6 +5,7 @@ mod kv;
 mod lanes;
 mod messages;
 mod namespaces;
+mod options;
 mod outbox;
 mod producers;
 mod retain;
@@ -42,6 +43,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     }
     routes::check(store, &view)?;
     topology::check(store, &mut view)?;
+    options::check(store, &mut view)?;
     outbox::check(store, &mut view)?;
     tombstone::check(store, &view)?;
     sessions::check(store, &view)?;
@@ -65,7 +67,14 @@ pub fn check(store: &impl Read) -> Result<(), String> {
 /// The index tables hold what is expected; beyond that only what a sweep or a tick still has to remove.
 fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
     let mut found = BTreeSet::new();
-    for table in [Table::ReadyRun, Table::ParkedRun, Table::Held, Table::Deadline] {
+    for table in [
+        Table::ReadyRun,
+        Table::ParkedRun,
+        Table::Held,
+        Table::Deadline,
+        Table::Throttled,
+        Table::Unthrottled,
+    ] {
         for (key, _) in scan(store, &key::all(table))? {
             if view.expected.contains(&key[..]) {
                 found.insert(key.to_vec());
@@ -83,13 +92,24 @@ fn indexes(store: &impl Read, view: &View) -> Result<(), String> {
 }
 
 fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Result<bool, String> {
+    if matches!(table, Table::Throttled | Table::Unthrottled) {
+        return Ok(!view.subs.contains_key(&key::leading_sub(key).map_err(failed)?));
+    }
     let mut fields = Fields::of(key);
     if table == Table::Held {
         fields.u64().map_err(failed)?;
     }
     if table == Table::Deadline {
         match key::deadline(key).map_err(failed)?.1 {
-            Some(Due::IdleProducer | Due::Job | Due::Retain | Due::Unused | Due::Outbox) => return Ok(false),
+            Some(
+                Due::IdleProducer
+                | Due::Job
+                | Due::Retain
+                | Due::Unused
+                | Due::Outbox
+                | Due::Status
+                | Due::Refill,
+            ) => return Ok(false),
             // Those to come are expected; one of the past waits for the tick.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;

@@ -29,7 +29,8 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     ensure(counted == kept, || {
         format!("{id:?}: message counters by state are {kept:?}, but a recount gives {counted:?}")
     })?;
-    let is_suspect = |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total();
+    let is_suspect =
+        |run: &&Run| run.state == State::Ready && run.goes_alone() && !sub.is_total() && run.tenant == 0;
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
         format!("{id:?}: the counter of suspected poison messages is {}, expected {suspects}", sub.suspects)
@@ -45,6 +46,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     tokens(store, id, &sub, &runs)?;
     settled_order(store, id, &sub, &runs, seen_end)?;
     lanes::check(store, id, &sub, &runs)?;
+    super::options::check_tenants(store, view, (id, &sub), &runs)?;
     if sub.unseen_from != 0 {
         let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
         ensure(looking, || format!("{id:?} has messages left to scan, but no scan is scheduled"))?;
@@ -122,6 +124,9 @@ fn settled_order(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run], seen_end
         if store.get(&key::unassigned(reached, id)).map_err(failed)?.is_some() {
             return Ok(()); // the next entry goes on
         }
+    }
+    if sub.limits.is_some() {
+        return super::options::check_deliveries(store, (id, sub), seen_end);
     }
     let attached = scan(store, &key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id }))?;
     if !sub.is_total() {

@@ -92,7 +92,8 @@ pub struct Settle {
     /// What becomes of which leases; each message is judged on its own.
     #[prost(message, repeated, tag = "2")]
     pub ranges: Vec<SettleRange>,
-    /// Why messages failed; the ranges say which of them is theirs.
+    /// Why messages failed; the ranges say which of them is theirs. Since version 6, a stack trace may follow
+    /// each, as [`quorate_terms::failure`] describes.
     #[prost(string, repeated, tag = "3")]
     pub reasons: Vec<String>,
 }

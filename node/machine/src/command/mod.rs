@@ -36,15 +36,17 @@ pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
-pub use subscription::{CreateSub, DeleteSub, Filter, Pause, Seek, Start, StartKind, UpdateSub};
+pub use subscription::{
+    CreateSub, DeleteSub, Filter, Pause, Seek, SetSubOptions, Start, StartKind, SubOptions, UpdateSub,
+};
 pub use table::{Ask, Command, Op};
 pub use topology::{
     Bind, Binding, DeadLetter, DeclareExchange, DeclareQueue, Exchange, ExchangeKind, HeaderRule, Label,
     QueueOptions, ReadyLimit, RemoveExchange, RemoveQueue, RenewQueue, Role, Tolerance,
 };
 pub use transact::{
-    Cancel, Condition, LeaseRange, PublishTo, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
-    SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
+    Cancel, Condition, LeaseRange, PublishTo, Put, Report, Require, RequireLengthBelow, RequireTail,
+    RequireVersion, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Subject, User};
 

@@ -143,3 +143,57 @@ pub struct Seek {
     #[prost(message, required, tag = "4")]
     pub to: Start,
 }
+
+/// Options of a subscription, since version 6. A zero means none.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SubOptions {
+    /// How long the status of a finished message with an id is kept, in milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub keep_status_ms: u64,
+    /// Most deliveries per `rate_period_ms`.
+    #[prost(uint32, tag = "2")]
+    pub rate: u32,
+    /// Only with `rate`; by default a second.
+    #[prost(uint64, tag = "3")]
+    pub rate_period_ms: u64,
+    /// Most deliveries at once, after a pause. Only with `rate`; by default those of 100 ms, at least one.
+    #[prost(uint32, tag = "4")]
+    pub burst: u32,
+    /// Most messages that are leased at the same time.
+    #[prost(uint32, tag = "5")]
+    pub max_concurrency: u32,
+    /// The limits apply to each value of this header, a *tenant*, instead of the whole subscription.
+    #[prost(string, tag = "6")]
+    pub limit_per: String,
+}
+
+impl SubOptions {
+    /// With the defaults filled in.
+    #[must_use]
+    pub fn resolved(mut self) -> Self {
+        if self.rate != 0 && self.rate_period_ms == 0 {
+            self.rate_period_ms = 1000;
+        }
+        if self.rate != 0 && self.burst == 0 {
+            self.burst = quorate_terms::limits::burst_default(self.rate, self.rate_period_ms);
+        }
+        self
+    }
+}
+
+/// Replaces a subscription's options.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetSubOptions {
+    /// Namespace of the queue.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// Name of the queue.
+    #[prost(string, tag = "2")]
+    pub queue: String,
+    /// Name of the subscription; empty means `default`.
+    #[prost(string, tag = "3")]
+    pub name: String,
+    /// All of them.
+    #[prost(message, required, tag = "4")]
+    pub options: SubOptions,
+}

@@ -370,4 +370,14 @@ operations! {
         audit: acts::bind(c),
         access: Access::Queue(Manage, &c.binding.target),
     }
+    /// Sets a subscription's limits, and how long it keeps the status of finished messages.
+    33 SetSubOptions {
+        reply: () = Reply::Done => (),
+        validate: validate::set_sub_options(c),
+        precheck: Ok(()),
+        apply: ops::set_sub_options(tx, c),
+        weight: SMALL,
+        audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
+        access: Access::Queue(Manage, &c.queue),
+    }
 }

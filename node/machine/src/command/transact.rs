@@ -52,6 +52,21 @@ pub struct Transact {
     /// A [`Tolerance`](super::Tolerance). Since version 5.
     #[prost(enumeration = "super::Tolerance", tag = "13")]
     pub tolerance: i32,
+    /// Progress and results for some of `settle`. Since version 6.
+    #[prost(message, repeated, tag = "14")]
+    pub reports: Vec<Report>,
+}
+
+/// The result of a message that is acknowledged, or the progress of one whose lease is extended. It is
+/// ignored if the message has no id, or its subscription keeps no status.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Report {
+    /// Index in [`Transact::settle`]. That range has one message.
+    #[prost(uint32, tag = "1")]
+    pub nth: u32,
+    /// Any bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: Bytes,
 }
 
 /// A message that is not due yet, which a transaction cancels in every subscription.
@@ -70,6 +85,9 @@ pub struct Cancel {
     /// transaction is refused.
     #[prost(bool, tag = "4")]
     pub if_delayed: bool,
+    /// Also cancels a message that is ready, leased, retrying or parked. Since version 6.
+    #[prost(bool, tag = "5")]
+    pub in_any_state: bool,
 }
 
 /// A parked message that a transaction takes out of a subscription: it is done there, and what it held up

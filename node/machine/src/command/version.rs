@@ -2,8 +2,8 @@
 
 use quorate_terms::names::is_name;
 
-use super::{Condition, DeclareQueue, Forward, Op, PutNamespace, Transact};
-use crate::limits::NAME_BYTES_MAX;
+use super::{Condition, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact};
+use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 use crate::reply::Refusal;
 
 impl Op {
@@ -49,6 +49,16 @@ impl Op {
                 if quotas.keys | quotas.idempotency_keys != 0 =>
             {
                 "a quota for keys"
+            }
+            Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",
+            Op::Transact(one) if one.cancel.iter().any(|it| it.in_any_state) => {
+                "cancelling a message that is due"
+            }
+            Op::Transact(one) if !one.reports.is_empty() => "a result or a progress report",
+            Op::Settle(Settle { reasons, .. }) | Op::Transact(Transact { reasons, .. })
+                if reasons.iter().any(|reason| reason.len() > REASON_BYTES_MAX) =>
+            {
+                "a stack trace"
             }
             _ => return Ok(()),
         };

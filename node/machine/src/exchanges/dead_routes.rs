@@ -1,10 +1,11 @@
 //! Routes a dead letter, also along the bindings that are stopped because their owners lack permission.
 
+use std::collections::BTreeSet;
+
 use super::walk::{Targets, Walk};
 use crate::error::Stop;
 use crate::message::Message;
 use crate::store::Store;
-use crate::tables::row::Class;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
@@ -12,7 +13,8 @@ pub(crate) struct DeadRoutes {
     pub working: Targets,
     /// The queues that only stopped bindings lead to, in the order of their names.
     pub stopped: Vec<String>,
-    pub class: Class,
+    /// The headers that bindings on the way look at.
+    pub headers: BTreeSet<String>,
     pub delay_ms: u64,
 }
 
@@ -26,6 +28,11 @@ impl DeadRoutes {
             let others = all.iter().filter(|one| working.binary_search(one).is_err());
             stopped.extend(others.map(|(queue, _)| queue.clone()));
         }
-        Ok(Self { working, stopped, class: walk.class(copy), delay_ms: walk.delay_ms(copy).unwrap_or(0) })
+        Ok(Self {
+            working,
+            stopped,
+            delay_ms: walk.delay_ms(copy).unwrap_or(0),
+            headers: walk.into_headers(),
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! Exchanges and their bindings: how they are stored, matched, followed and removed.
 
+pub(crate) mod classes;
 pub(crate) mod counts;
 pub(crate) mod dead_routes;
 pub(crate) mod matching;

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_terms::routing::DELAY_HEADER;
-use twox_hash::XxHash3_64;
 
 use super::matching::{self, Headers};
 use super::{limit_in, rows_under};
@@ -21,7 +20,7 @@ use crate::names::Name;
 use crate::owner::Owners;
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
-use crate::tables::row::{self, Class, OwnedBinding};
+use crate::tables::row::{self, OwnedBinding};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -76,23 +75,9 @@ impl<'m> Walk<'m> {
         self.has_met_stopped
     }
 
-    /// What decides where a dead letter goes, once its [targets](Self::targets) are known.
-    pub(super) fn class(&self, message: &Message) -> Class {
-        let (keys, mut bytes) = (message.routing_keys(), Vec::new());
-        let mut add = |tag: u8, part: &[u8]| {
-            bytes.push(tag);
-            bytes.extend((part.len() as u32).to_be_bytes());
-            bytes.extend(part);
-        };
-        keys.iter().for_each(|key| add(0, key.as_bytes()));
-        if !self.headers.is_empty() {
-            let headers = Headers::of(message, true);
-            for (name, values) in self.headers.iter().filter_map(|name| Some((name, headers.values(name)?))) {
-                add(1, name.as_bytes());
-                values.iter().for_each(|value| add(2, value));
-            }
-        }
-        Class { hash: XxHash3_64::oneshot(&bytes), routing_key: Some(keys[0].to_string()) }
+    /// The headers that decide where a dead letter goes, once its [targets](Self::targets) are known.
+    pub(super) fn into_headers(self) -> BTreeSet<String> {
+        self.headers
     }
 
     pub(crate) fn targets<S: Store>(

@@ -10,7 +10,7 @@ use super::forward::Sent;
 use crate::command::{DeadLetter, ForwardOn};
 use crate::error::Stop;
 use crate::exchanges::options::{self, Adapter};
-use crate::exchanges::{self, dead_routes::DeadRoutes};
+use crate::exchanges::{self, classes, dead_routes::DeadRoutes};
 use crate::limits::{COMMAND_ROWS_MAX, DEATH_RECORDS_MAX, ROUTING_KEY_BYTES_MAX};
 use crate::message::{Header, Message};
 use crate::outbox;
@@ -37,7 +37,7 @@ pub(super) fn publish<S: Store>(
         Err(why) => return Ok(Sent::Dropped(why)),
     };
     let (keeps, until) = (tx.version >= OUTBOXES, tx.rows.touched() + COMMAND_ROWS_MAX);
-    let DeadRoutes { working, stopped, class, delay_ms } = match DeadRoutes::of(tx, of.namespace, &copy) {
+    let DeadRoutes { working, stopped, headers, delay_ms } = match DeadRoutes::of(tx, of.namespace, &copy) {
         Ok(routes) if keeps || !routes.working.is_empty() => routes,
         Ok(_) | Err(Stop::Refused(_)) => return Ok(Sent::Blocked(Blocked::Unroutable)),
         Err(Stop::Store(error)) => return Err(error),
@@ -56,10 +56,11 @@ pub(super) fn publish<S: Store>(
     for (queue, _) in working.iter().take(if to.exchange.is_empty() { usize::MAX } else { 1 }) {
         why = if permits(tx, queue)? { why } else { Blocked::NotPermitted };
     }
-    if of.class.as_ref() != Some(&class)
-        && (others_may_pass(tx, of, to, why)?
-            || tx.rows.get(&key::outbox_of_class(of, Some(&class)))?.is_some())
-    {
+    let mut class = classes::waiting(tx, of, &copy)?;
+    if class.is_none() && others_may_pass(tx, of, to, why)? {
+        class = classes::finest(tx, of, &copy, headers)?;
+    }
+    if let Some(class) = class.filter(|class| of.class.as_ref() != Some(class)) {
         return Ok(Sent::Aside(why, class));
     }
     if why != Blocked::Unspecified {

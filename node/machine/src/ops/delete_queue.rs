@@ -65,7 +65,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
     while let Some((name, _)) = tx.rows.first(&names, &names.end())? {
         tx.rows.delete(&Key::read(&name)?)?;
     }
-    let due_ms = tx.queue(id)?.retain_due_ms;
+    let Queue { retain_due_ms: due_ms, status_bytes, .. } = *tx.queue(id)?;
     if due_ms != 0 {
         tx.rows.remove(&key::deadline_retain(due_ms, id), &[])?;
     }
@@ -73,6 +73,7 @@ pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, name: Name<'_>) 
     *tx.find_queue(id)? = None;
     let mut counts = *tx.namespace(id.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(held);
+    counts.status_bytes = counts.status_bytes.saturating_sub(status_bytes);
     counts.queues = counts.queues.saturating_sub(1);
     tombstone::keep(tx, &mut counts, id.namespace, name, (next_position, next_token))?;
     *tx.namespace(id.namespace)? = counts;

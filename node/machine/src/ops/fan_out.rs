@@ -9,13 +9,14 @@ use quorate_simpoint::{Bug, planted};
 use super::copies::Copies;
 use super::forward::Sent;
 use crate::error::Stop;
+use crate::exchanges::classes;
 use crate::exchanges::dead_routes::DeadRoutes;
 use crate::exchanges::options::Adapter;
 use crate::names::Name;
 use crate::outbox;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::row::{self, Outbox, Target, Unsent};
+use crate::tables::row::{self, Class, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 
@@ -81,11 +82,18 @@ pub(super) fn resume<S: Store>(
     if of.only.is_empty() {
         return first_attempt(tx, copies, of, target);
     }
+    if let Some(class) = waiting_class(tx, copies, of)? {
+        return Ok(Sent::Aside(Blocked::Unspecified, class));
+    }
     if let Some(copy) = copies.messages().next().filter(|_| of.stopped) {
         match DeadRoutes::of(tx, of.namespace, copy) {
             Ok(routes) if routes.working.iter().any(|(queue, _)| *queue == of.only) => {}
             Ok(routes) if routes.stopped.contains(&of.only) => {
-                return Ok(Sent::Blocked(Blocked::NotPermitted));
+                // Other bindings to the same queue may work.
+                return Ok(match of.class {
+                    None => Sent::Aside(Blocked::NotPermitted, classes::by_keys(copy)),
+                    Some(_) => Sent::Blocked(Blocked::NotPermitted),
+                });
             }
             // The queues of the working bindings have the dead letter.
             Ok(_) | Err(Stop::Refused(Refusal::UnknownExchange(_))) => {
@@ -119,10 +127,8 @@ pub(super) fn first_attempt<S: Store>(
     };
     let mut own = Unsent { queue, only: name.clone(), ..like(of, 0) };
     let (mut rest, mut sent) = (&numbers[..], Sent::Blocked(Blocked::NoQueue));
-    if outbox::exists(tx, &own)? {
+    if of.stopped || outbox::exists(tx, &own)? || waiting_class(tx, copies, &own)?.is_some() {
         sent = Sent::Blocked(Blocked::Unspecified);
-    } else if of.stopped {
-        sent = Sent::Blocked(Blocked::NotPermitted);
     } else if let Some(id) = id {
         let together = rest.len() > 1 && copies.go_together(rest);
         if together && matches!(store(tx, copies, (of, id), rest)?, Sent::Stored) {
@@ -145,6 +151,18 @@ pub(super) fn first_attempt<S: Store>(
             outbox::push(tx, own, why).map(|()| Sent::HandedOn)
         }
         done => Ok(done),
+    }
+}
+
+/// The class in which earlier dead letters with the same routing keys wait for a stopped binding.
+fn waiting_class<S: Store>(
+    tx: &mut Tx<'_, S>,
+    copies: &Copies,
+    of: &Unsent,
+) -> Result<Option<Class>, StoreError> {
+    match copies.messages().next().filter(|_| of.class.is_none() && !of.is_published()) {
+        Some(copy) => classes::waiting(tx, of, copy),
+        None => Ok(None),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::limits::{RETAIN_ROWS_MIN, SWEEP_ROWS_MIN};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::chunks::{delete, forget_with, unneeded};
 use crate::subs::runs::{self, Run};
-use crate::subs::{sweep, trace};
+use crate::subs::{status, sweep, trace};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::key::Fields;
 use crate::tables::{Key, QueueId, SubId, Table, key};
@@ -27,14 +27,17 @@ const OF_SUBS: [Table; 10] = [
     Table::Failures,
 ];
 
+/// The same for a subscription with options. Buckets go by themselves.
+const OF_OPTIONS: [Table; 4] = [Table::SubOptions, Table::Tenant, Table::Throttled, Table::Unthrottled];
+
 /// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with their chunks.
 fn of_queues() -> impl Iterator<Item = Table> {
-    [Table::Chunk].into_iter().chain(OF_SUBS).chain([
-        Table::Latest,
-        Table::LatestIn,
-        Table::Trace,
-        Table::Forward,
-    ])
+    [Table::Chunk]
+        .into_iter()
+        .chain(OF_SUBS)
+        .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
+        .chain(OF_OPTIONS)
+        .chain([Table::Status])
 }
 
 pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
@@ -85,7 +88,7 @@ fn sweep_one<S: Store>(
         }
         Some(3) => {
             let id = fields.sub()?;
-            OF_SUBS.iter().map(|table| key::of_sub(*table, id)).collect()
+            OF_SUBS.into_iter().chain(OF_OPTIONS).map(|table| key::of_sub(table, id)).collect()
         }
         Some(4) => return sweep_chunks(tx, fields.queue()?, at, until),
         Some(5) => return sweep::sweep(tx, fields.queue()?, at, until),
@@ -104,6 +107,10 @@ fn sweep_one<S: Store>(
         }
     };
     for range in ranges {
+        // Entries before version 6 did not read these tables, so finding one empty must not count.
+        if range[0] >= Table::SubOptions as u8 && tx.rows.uncounted().first(&range, &range.end())?.is_none() {
+            continue;
+        }
         if !sweep_range(tx, &range, at, until)? {
             return Ok(false);
         }
@@ -126,7 +133,10 @@ fn sweep_range<S: Store>(
         }
         let Some((row, value)) = tx.rows.first(&from, &end)? else { break };
         let found = Key::read(&row)?;
-        tx.rows.remove(&found, &value)?;
+        match row.first() == Some(&(Table::Status as u8)) {
+            true => status::remove(tx, &found)?,
+            false => tx.rows.remove(&found, &value)?,
+        }
         if row.first() == Some(&(Table::Run as u8)) {
             let sub = Fields::of(&row[..row.len().saturating_sub(8)]).sub()?;
             delete_index(tx, sub, &Run::decode(&row, value)?)?;

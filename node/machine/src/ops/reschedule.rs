@@ -1,26 +1,25 @@
-//! Cancels a delayed message, alone or in a transaction, or changes its delivery time.
+//! Cancels a delayed message, or changes its delivery time.
 
-use crate::command::{Cancel, Reschedule};
+use super::cancel::{position_of, take_out};
+use crate::command::Reschedule;
 use crate::error::{Done, Stop};
+use crate::lookup;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Read, Store, StoreError};
 use crate::subs::chunks::{expiries, expiry_counts, note_expiry};
-use crate::subs::complete::{Why, complete};
 use crate::subs::runs::{self, Run, State};
 use crate::subs::scan::make_ready;
-use crate::subs::trace;
 use crate::tables::chunk::{self, Chunk};
-use crate::tables::{EventKind, QueueId, SubId, key};
+use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::validate::deliver_at;
-use crate::{ids, lookup};
 
 pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     deliver_at(command.deliver_at_ms, tx.now_ms)?;
     let (position, found) = delayed(tx, queue, (command.position, &command.id))?;
     if command.deliver_at_ms == 0 {
-        take_out(tx, position, found)?;
+        found.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?;
         return Ok(Reply::Done);
     }
     move_times(tx, queue, position, command.deliver_at_ms)?;
@@ -37,43 +36,14 @@ pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> 
     Ok(Reply::Done)
 }
 
-/// A part of a transaction.
-pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
-    let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
-    match delayed(tx, queue, (command.position, &command.id)) {
-        Ok((position, found)) => take_out(tx, position, found).map_err(Stop::from),
-        Err(Stop::Refused(_)) if command.if_delayed => Ok(()),
-        Err(stop) => Err(stop),
-    }
-}
-
-fn take_out<S: Store>(tx: &mut Tx<'_, S>, position: u64, found: Vec<(SubId, Run)>) -> Result<(), StoreError> {
-    for (sub, run) in found {
-        let part = runs::take(tx, sub, &run, position, position + 1)?;
-        tx.touch(sub);
-        trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
-        complete(tx, sub, &part, Why::Done)?;
-    }
-    Ok(())
-}
-
 /// The position of a message, and where it is delayed: everywhere that is not done with it.
-fn delayed<S: Store>(
+pub(super) fn delayed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     named: (u64, &str),
 ) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
-    let position = match named {
-        (position, "") => position,
-        (0, id) => ids::position_of(tx, queue, id)?.ok_or_else(|| Refusal::UnknownId(id.into()))?,
-        // What names two is unlawful, and does not come here.
-        (position, _) => position,
-    };
+    let position = position_of(tx, queue, named)?;
     let row = tx.queue(queue)?;
-    let is_skipped = row.skipped.iter().any(|one| (one.from..one.to).contains(&position));
-    if is_skipped || !(1..row.next_position).contains(&position) {
-        return Err(Refusal::UnknownMessage(position).into());
-    }
     let mut found = Vec::new();
     for sub in row.subs.clone() {
         let id = SubId { queue, sub };

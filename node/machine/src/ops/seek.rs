@@ -152,6 +152,13 @@ fn renumber<S: Store>(
         tx.sub(new)?.forwards = true;
         tx.rows.insert(&key::forward(new), row)?;
     }
+    if old.has_options() {
+        let row = tx.rows.get(&key::sub_options(id))?.unwrap_or_default();
+        tx.rows.insert(&key::sub_options(new), row)?;
+    }
+    let sub = tx.sub(new)?;
+    (sub.keep_status_ms, sub.limits, sub.limits_revision) =
+        (old.keep_status_ms, old.limits, old.limits_revision);
     give_up(tx, id)?;
     let Queue { subs, seats, .. } = tx.queue(id.queue)?;
     for (_, its) in subs.iter().zip(seats).filter(|(sub, _)| **sub == new.sub) {

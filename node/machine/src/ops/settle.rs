@@ -77,11 +77,11 @@ pub(super) fn carry_out<S: Store>(
             continue;
         }
         let mut part = runs::take(tx, sub, run, *from, *to)?;
-        trace::note(tx, sub, &part, event_of(range.outcome), reason)?;
+        trace::note(tx, sub, &part, event_of(range.outcome), failures::split(tx.version, reason).0)?;
         match range.outcome {
             Outcome::Ack => {
                 tx.sub(sub)?.counts.acknowledged += part.count;
-                leave_leased(tx, sub, &part, Why::Done)?;
+                leave_leased(tx, sub, &part, Why::Acknowledged)?;
             }
             Outcome::Release => {
                 let attempt = part.attempt + u32::from(planted(Bug::AttemptCountedOnRelease));

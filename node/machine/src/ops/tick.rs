@@ -19,7 +19,7 @@ use crate::subs::complete::Why;
 use crate::subs::lanes;
 use crate::subs::requeue::{self, leave_leased};
 use crate::subs::runs::{self, Run, State};
-use crate::subs::{chunks, expire, following, scan, session_end, sweep};
+use crate::subs::{chunks, expire, following, limits, scan, session_end, status, sweep};
 use crate::tables::key::{Due, Fields};
 use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
@@ -106,6 +106,10 @@ fn carry_out<S: Store>(
             tx.due_outboxes.push(outbox);
             Ok(Some(Part::single(id)))
         }
+        Some(Due::Status) => status::remove(tx, &key::row_of_deadline(row)?).map(|()| Some(Part::single(0))),
+        Some(Due::Refill) => {
+            limits::refill(tx, row).map(|(sub, tenant)| Some(Part::of_sub(sub, tenant, tenant + 1)))
+        }
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
@@ -150,7 +154,7 @@ fn lease_over<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, 
     }
     if planted(Bug::DroppedOnExpiry) {
         let part = runs::take(tx, sub, &run, run.first, run.end())?;
-        leave_leased(tx, sub, &part, Why::Done)?;
+        leave_leased(tx, sub, &part, Why::Acknowledged)?;
         return Ok(Some(Part::of_sub(sub, run.first, run.end())));
     }
     // In order `total` everything behind the first goes back with it, whether it is of the same run or of

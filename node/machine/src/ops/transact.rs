@@ -14,13 +14,13 @@ use super::append::{self, Messages};
 use super::bounds::Bounds;
 use super::producer_session::current_in;
 use super::ranges::Range;
-use super::{put, require, reschedule, settle};
-use crate::command::{PublishTo, SettleLease, TakeParked, Transact};
+use super::{cancel, put, require, settle};
+use crate::command::{Outcome, PublishTo, Report, SettleLease, TakeParked, Transact};
 use crate::error::{Done, Stop};
 use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
 use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
 use crate::store::{Store, StoreError};
-use crate::subs::park;
+use crate::subs::{park, status};
 use crate::tables::QueueId;
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
@@ -45,7 +45,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         }
         settle_all(tx, command, &bounds)?;
         for one in &command.cancel {
-            reschedule::cancel(tx, &command.namespace, one)?;
+            cancel::cancel(tx, &command.namespace, one)?;
             bounds.check(tx)?;
         }
         for (nth, one) in (0..).zip(&command.take_parked) {
@@ -86,9 +86,23 @@ fn settle_all<S: Store>(tx: &mut Tx<'_, S>, command: &Transact, bounds: &Bounds)
                 found: Found::NotHeld(position),
             };
             let consumer = require::holder(tx, *sub, range.first)?.ok_or_else(|| unmet(range.first))?;
+            let report = command.reports.iter().find(|report| report.nth == nth);
+            let tracked = match report {
+                Some(_) => status::tracked(tx, *sub, (range.first, range.end))?.pop(),
+                None => None,
+            };
             let refused = settle::carry_out(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
             if let Some(position) = refused.iter().map(|part| part.first_position).min() {
                 return Err(unmet(position).into());
+            }
+            match report.zip(tracked) {
+                Some((Report { value, .. }, (_, id, _))) if range.outcome == Outcome::Ack => {
+                    status::set_result(tx, *sub, id, value)?
+                }
+                Some((Report { value, .. }, (position, ..))) => {
+                    status::set_progress(tx, *sub, position, value)?
+                }
+                None => {}
             }
             tx.touch(*sub);
             bounds.check(tx)?;

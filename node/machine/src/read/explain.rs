@@ -47,6 +47,28 @@ pub enum Obstacle {
         /// How many consumers are connected.
         consumers: u32,
     },
+    /// The rate limit allows no delivery now.
+    RateLimit {
+        /// The header that names tenants; empty if the limit is for the whole subscription.
+        header: String,
+        /// Its value.
+        tenant: Bytes,
+        /// When the next delivery is allowed.
+        until_ms: u64,
+        /// How many messages are known to wait for it.
+        messages: u64,
+    },
+    /// As many messages are leased as the concurrency limit allows.
+    ConcurrencyLimit {
+        /// The header that names tenants; empty if the limit is for the whole subscription.
+        header: String,
+        /// Its value.
+        tenant: Bytes,
+        /// The limit.
+        limit: u32,
+        /// How many messages are known to wait for it.
+        messages: u64,
+    },
     /// There is no message that is not done.
     Empty,
     /// Messages that nobody has looked at yet: the subscription is new, or was moved.
@@ -145,6 +167,7 @@ pub fn explain(
         found.push(Obstacle::Paused { since_ms: sub.paused_ms });
     }
     consumers(store, id, &sub, &mut found)?;
+    found.extend(super::limited::obstacles(store, (id, &sub), stat.ready)?);
     if stat.length == 0 && stat.unseen == 0 {
         found.push(Obstacle::Empty);
     }

@@ -3,11 +3,13 @@
 
 mod acts;
 mod consumers;
+mod differences;
 mod error;
 mod explain;
 mod held;
 mod kv;
 mod leases;
+mod limited;
 mod messages;
 mod namespaces;
 mod numbers;
@@ -16,6 +18,7 @@ mod producers;
 mod queues;
 mod rows;
 mod stat;
+mod status;
 mod summaries;
 mod topology;
 mod trace;
@@ -24,6 +27,7 @@ mod warnings;
 
 pub use acts::{Acts, acts};
 pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
+pub use differences::differences;
 pub use error::ReadError;
 pub use explain::{Obstacle, explain};
 pub use held::{Held, held, holder};
@@ -36,6 +40,7 @@ pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queues, subs};
 pub use stat::{Counts, Stat, stat};
+pub use status::{Finished, Status, status, sub_options};
 pub use summaries::{QueueSummary, SubSummary, summaries};
 pub use topology::{
     Bindings, Declared, bindings, declared, exchange, exchanges, is_fanning_out, stopped_bindings,

@@ -110,6 +110,19 @@ pub fn peek_where(
     Ok((page.found, 0))
 }
 
+/// One message without its bytes, unless the subscription is done with it.
+pub(super) fn unfinished(
+    store: &impl Read,
+    (id, sub): (SubId, &Sub),
+    position: u64,
+) -> Result<Option<Peeked>, StoreError> {
+    let stretch = stretch(store, id, sub, position, position + 1)?;
+    let chunk = if stretch.state == State::Done { None } else { chunk::at(store, id.queue, position)? };
+    chunk
+        .map(|chunk| peeked(store, id, &stretch, position, chunk.published_at_ms(), Bytes::new()))
+        .transpose()
+}
+
 /// The longest stretch of one state that begins at `at`, which is below `tail`.
 fn stretch(store: &impl Read, id: SubId, sub: &Sub, at: u64, tail: u64) -> Result<Stretch, StoreError> {
     if at >= sub.cursor {

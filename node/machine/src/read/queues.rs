@@ -3,7 +3,7 @@
 use super::error::ReadError;
 use super::rows::{self, queue_row, sub_row};
 use super::stat::{self, Stat};
-use crate::command::{Filter, Forward, QueueSettings, Settings};
+use crate::command::{Filter, Forward, QueueSettings, Settings, SubOptions};
 use crate::error::Stop;
 use crate::limits::{PAGE_MAX, QUEUE_NAME_BYTES_MAX};
 use crate::lookup;
@@ -41,6 +41,8 @@ pub struct SubInfo {
     pub settings: Settings,
     /// What it takes, if not everything.
     pub filter: Option<Filter>,
+    /// Its limits, and how long it keeps statuses.
+    pub options: SubOptions,
     /// What it forwards.
     pub forward: Forward,
     /// Grows with every change of settings and filter.
@@ -124,7 +126,8 @@ pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubIn
         let Sub { settings, revision, paused, .. } = row;
         let filter: Option<Filter> = row::get(store, &key::filter(sub))?;
         let forward = forward::of(store, sub)?;
-        found.push(SubInfo { name, settings, filter, forward, revision, paused, stat });
+        let options = row::get(store, &key::sub_options(sub))?.unwrap_or_default();
+        found.push(SubInfo { name, settings, filter, options, forward, revision, paused, stat });
     }
     Ok(found)
 }

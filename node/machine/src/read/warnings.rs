@@ -1,6 +1,6 @@
 //! Finds a queue's forward rules, routes and topology that do not work as configured, and its blocked copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Bindings;
 use super::error::ReadError;
@@ -61,13 +61,16 @@ pub fn warnings(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<W
     }
     found.extend(of_topology(store, (namespace, queue), id)?);
     let (all, mut from) = (key::of_queue(Table::Outbox, id), key::of_queue(Table::Outbox, id));
+    let mut blocked = BTreeMap::new();
     for _ in 0..OUTBOXES_MAX {
         let Some((key, value)) = store.first(&from, &all.end())? else { break };
         let outbox: Outbox = row::decode(&key, value)?;
-        let blocked = Some(outbox.blocked()).filter(|why| *why != Blocked::Unspecified);
-        found.extend(blocked.map(|why| Warning::CopiesBlocked(outbox.to, outbox.messages, why)));
+        if outbox.blocked() != Blocked::Unspecified {
+            *blocked.entry((outbox.blocked(), outbox.to)).or_default() += outbox.messages;
+        }
         from = Key::read(&key)?.next();
     }
+    found.extend(blocked.into_iter().map(|((why, to), count)| Warning::CopiesBlocked(to, count, why)));
     if let Ok((_, _, sub)) = super::rows::find(store, namespace, queue, "")
         && sub.dead_letters
         && sub.counts.not_forwarded > 0

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
 use super::runs::{self, Run, State};
-use super::{lanes, trace};
+use super::{lanes, limits, throttle, trace};
 use crate::effect::Effect;
 use crate::limits::ASSIGN_ROWS_MIN;
 use crate::store::{Read, Store, StoreError};
@@ -33,13 +33,14 @@ use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
 /// Among so many consumers one is looked for that holds nothing, to give it a message that goes out alone.
-const IDLE_LOOKED_FOR: u64 = 16;
+pub(super) const IDLE_LOOKED_FOR: u64 = 16;
 /// Rows that are touched at least to lease something to another consumer.
 const ROWS_PER_LEASE: u64 = 8;
 
 /// Assigns the subscriptions that the entry touched, and goes on with those that earlier ones left. There is
 /// room for some rows in any case; who is not reached has its turn before any other has another.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    limits::refresh(tx)?;
     let all = key::all_unassigned();
     let mut room = Allowance { until: tx.until_at_least(ASSIGN_ROWS_MIN), none_yet: true };
     let mut done = BTreeSet::new();
@@ -77,19 +78,19 @@ fn was_left<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
 }
 
 /// What an entry may do to hand out messages.
-struct Allowance {
+pub(super) struct Allowance {
     until: u64,
     /// Nothing was handed out yet: something is in any case.
-    none_yet: bool,
+    pub(super) none_yet: bool,
 }
 
 impl Allowance {
-    fn is_left<S: Store>(&self, tx: &Tx<'_, S>) -> bool {
+    pub(super) fn is_left<S: Store>(&self, tx: &Tx<'_, S>) -> bool {
         self.none_yet || tx.rows.touched() < self.until
     }
 
     /// How many things that touch so many rows each there is room for, at least one.
-    fn count<S: Store>(&self, tx: &Tx<'_, S>, rows_each: u64) -> u64 {
+    pub(super) fn count<S: Store>(&self, tx: &Tx<'_, S>, rows_each: u64) -> u64 {
         (self.until.saturating_sub(tx.rows.touched()) / rows_each).max(1)
     }
 }
@@ -108,6 +109,8 @@ fn assign<S: Store>(
     let is_over = sub.waiting == 0 || sub.paused;
     let stopped = !is_over
         && match reached {
+            true if sub.is_rethrottling && throttle::reset(tx, id, room)? => true,
+            true if sub.limits.is_some() => throttle::deal(tx, id, tail, room)?,
             true if sub.is_total() => in_order(tx, id, tail, room)?,
             true => deal(tx, id, tail, room)?,
             false => true,
@@ -184,7 +187,7 @@ fn deal<S: Store>(
 }
 
 /// The waiting consumers that have the highest priority among them, in the order of [`next_waiting`].
-fn of_highest_priority<S: Store>(
+pub(super) fn of_highest_priority<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     turn: (u64, Option<u64>),
@@ -283,7 +286,7 @@ fn continue_keys<S: Store>(
 }
 
 /// The waiting consumers after `last`, then those up to it, but for one: at most so many.
-fn next_waiting(
+pub(super) fn next_waiting(
     rows: &impl Read,
     id: SubId,
     (last, but): (u64, Option<u64>),
@@ -429,7 +432,7 @@ fn lease_new<S: Store>(
 }
 
 /// Leases messages that are gone from the rows and the counters.
-fn lease<S: Store>(
+pub(super) fn lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,

@@ -2,7 +2,7 @@
 
 use super::chunks::release;
 use super::runs::{self, Run, State};
-use super::{failures, forward, lanes, trace};
+use super::{failures, forward, lanes, status, trace};
 use crate::command::ForwardOn;
 use crate::effect::Effect;
 use crate::store::{Store, StoreError};
@@ -13,7 +13,10 @@ use crate::tx::Tx;
 /// Why they left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    Done,
+    /// The subscription never took them.
+    Skipped,
+    Acknowledged,
+    Cancelled,
     Expired,
     Discarded,
     Dropped,
@@ -111,10 +114,16 @@ pub(crate) fn count_out<S: Store>(
     run: &Run,
     why: Why,
 ) -> Result<(), StoreError> {
-    match why {
-        Why::Expired => forward::note(tx, sub, run, ForwardOn::Expired)?,
-        Why::Dropped => forward::note(tx, sub, run, ForwardOn::Dropped)?,
-        Why::Done | Why::Discarded => {}
+    let kind = match why {
+        Why::Skipped => EventKind::Unspecified,
+        Why::Acknowledged => EventKind::Acknowledged,
+        Why::Cancelled => EventKind::Cancelled,
+        Why::Discarded => EventKind::Discarded,
+        Why::Expired => forward::note(tx, sub, run, ForwardOn::Expired).map(|()| EventKind::Expired)?,
+        Why::Dropped => forward::note(tx, sub, run, ForwardOn::Dropped).map(|()| EventKind::Dropped)?,
+    };
+    if why != Why::Skipped {
+        status::finish(tx, sub, run, kind)?;
     }
     if run.noted {
         failures::forget(tx, sub, run.first, run.end())?;
@@ -122,20 +131,12 @@ pub(crate) fn count_out<S: Store>(
     let bytes = bytes_of(&tx.rows, sub.queue, run.first, run.end())?;
     let row = tx.sub(sub)?;
     row.bytes_done += bytes;
-    let kind = match why {
-        Why::Done => return Ok(()),
-        Why::Expired => {
-            row.counts.expired += run.count;
-            EventKind::Expired
-        }
-        Why::Discarded => {
-            row.counts.discarded += run.count;
-            EventKind::Discarded
-        }
-        Why::Dropped => {
-            row.counts.dropped += run.count;
-            EventKind::Dropped
-        }
-    };
+    match why {
+        // Their callers trace these.
+        Why::Skipped | Why::Acknowledged | Why::Cancelled => return Ok(()),
+        Why::Expired => row.counts.expired += run.count,
+        Why::Discarded => row.counts.discarded += run.count,
+        Why::Dropped => row.counts.dropped += run.count,
+    }
     trace::note(tx, sub, run, kind, "")
 }

@@ -8,6 +8,11 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Failure, Failures, Key, SubId, key, row};
 use crate::tx::Tx;
 
+/// The reason and the stack trace, in an entry of this version.
+pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
+    if version >= crate::versions::OUTBOXES { quorate_terms::failure::split(failure) } else { (failure, "") }
+}
+
 /// Notes a reason for every message of a run that is about to be written.
 pub(crate) fn note<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -19,7 +24,9 @@ pub(crate) fn note<S: Store>(
         return Ok(());
     }
     run.noted = true;
-    let failure = Failure { time_ms: tx.now_ms, attempt: run.attempt, reason: reason.into() };
+    let (reason, stack) = split(tx.version, reason);
+    let failure =
+        Failure { time_ms: tx.now_ms, attempt: run.attempt, reason: reason.into(), stack: stack.into() };
     for position in run.first..run.end() {
         let key = key::failures(sub, position);
         let old = tx.rows.get(&key)?;
@@ -30,6 +37,7 @@ pub(crate) fn note<S: Store>(
         if row.failures.len() >= FAILURES_MAX {
             row.failures.remove(0);
         }
+        row.failures.iter_mut().filter(|_| !stack.is_empty()).for_each(|earlier| earlier.stack.clear());
         row.failures.push(failure.clone());
         tx.rows.replace(&key, old.as_deref(), row.encode_to_vec().into())?;
     }

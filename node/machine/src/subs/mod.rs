@@ -3,7 +3,7 @@
 //! [`lanes`] the per-key order. [`capacity`] and [`retain`] decide what must be dropped, and [`sweep`]
 //! enforces retention. [`chunks`] are deleted when no subscription needs them. [`skip`] skips positions after
 //! data loss. [`trace`] records message events if the queue enables it, and [`forward`] collects the messages
-//! to forward.
+//! to forward. With [`limits`], [`throttle`] does the leasing. [`status`] keeps what became of messages with ids.
 
 pub(crate) mod assign;
 pub(crate) mod capacity;
@@ -15,6 +15,7 @@ pub(crate) mod filter;
 pub(crate) mod following;
 pub(crate) mod forward;
 pub(crate) mod lanes;
+pub(crate) mod limits;
 pub(crate) mod park;
 pub(crate) mod ready_limit;
 pub(crate) mod requeue;
@@ -24,5 +25,7 @@ pub(crate) mod scan;
 pub(crate) mod session_end;
 pub(crate) mod skip;
 pub(crate) mod standby;
+pub(crate) mod status;
 pub(crate) mod sweep;
+pub(crate) mod throttle;
 pub(crate) mod trace;

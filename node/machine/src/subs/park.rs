@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::complete::{Why, complete};
 use super::runs::{self, Run, State};
 use super::scan::make_ready;
-use super::{lanes, trace};
+use super::{lanes, status, trace};
 use crate::reply::{Left, LeftHow};
 use crate::store::{Store, StoreError};
 use crate::tables::{EventKind, LaneId, SubId};
@@ -49,6 +49,7 @@ pub(crate) fn park<S: Store>(
 ) -> Result<(), StoreError> {
     // From now on somebody decides about it, and no clock.
     runs::place(tx, sub, Run { state: State::Parked, kept: true, ..part })?;
+    status::changed(tx, sub, &part)?;
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }

@@ -157,11 +157,22 @@ pub(crate) fn make_room<S: Store>(
 /// At the end of an entry: marks the subscriptions that are over their limit.
 pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for id in tx.ready_limited_subs() {
-        if surplus(tx, id)?.is_some() {
+        if surplus(tx, id)?.is_some() && !is_handing_over(tx, id)? {
             tx.rows.put(&key::over_limit(id), Bytes::new())?;
         }
     }
     Ok(())
+}
+
+/// Whether a single active consumer has given up its credit while another waits. It is about to detach, and
+/// the standby takes what it has requeued.
+fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
+    let sub = *tx.sub(id)?;
+    let all = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+    let first = if sub.single_active { tx.rows.first(&all, &all.end())? } else { None };
+    let Some((first, _)) = first else { return Ok(false) };
+    let has_standby = tx.rows.first(&Key::read(&first)?.next(), &all.end())?.is_some();
+    Ok(has_standby && tx.consumer(key::last_u64(&first)?)?.credit == 0)
 }
 
 /// At the start of an entry: trims the marked subscriptions, as far as there is room.
@@ -219,7 +230,10 @@ fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreErr
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
     if sub.returned + sub.queued > 0 {
         let mut from = 0;
-        for _ in 0..if sub.is_total() || sub.is_keyed() { RUNS_SEARCHED } else { 0 } {
+        // Limits take ready runs out of the index, and some may stay out after the limits are removed.
+        for _ in
+            0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 { RUNS_SEARCHED } else { 0 }
+        {
             match runs::from(&tx.rows, id, from)? {
                 Some(run) if !is_ready(&run) => from = run.end(),
                 found => return Ok(found),

@@ -6,7 +6,7 @@ use quorate_simpoint::{Bug, planted};
 use super::complete::{Why, complete, leave_all};
 use super::park::{self, Behind};
 use super::runs::{self, Run, State};
-use super::{failures, forward, lanes, trace};
+use super::{failures, forward, lanes, status, trace};
 use crate::command::{Away, ForwardOn, OnExhausted};
 use crate::effect::Effect;
 use crate::message::EXPIRES;
@@ -43,7 +43,7 @@ pub(crate) fn fail<S: Store>(
 ) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     row.counts.failed += part.count;
-    let (settings, forwards) = (row.settings, row.forwards);
+    let (settings, is_told) = (row.settings, row.forwards || row.keep_status_ms != 0);
     failures::note(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
         let state = match failed.again {
@@ -54,8 +54,8 @@ pub(crate) fn fail<S: Store>(
         // Whoever had it is there to say so.
         return go_back(tx, sub, Run { attempt, deaths: 0, ..part }, state, behind);
     }
-    // Of what is discarded, a copy tells it.
-    if failed.again == Again::Expired && (settings.on_exhausted() != OnExhausted::Discard || forwards) {
+    // Of what is discarded, a copy or a status tells it.
+    if failed.again == Again::Expired && (settings.on_exhausted() != OnExhausted::Discard || is_told) {
         failures::note(tx, sub, &mut part, "lease expired")?;
     }
     exhaust(tx, sub, part, behind)
@@ -132,6 +132,7 @@ pub(crate) fn go_back<S: Store>(
                     behind.left(&piece, LeftHow::Blocked);
                     forward::note(tx, sub, &piece, ForwardOn::Exhausted)?;
                     trace::note(tx, sub, &piece, EventKind::Parked, "")?;
+                    status::changed(tx, sub, &piece)?;
                 }
                 // About a blocked message somebody decides, and no clock.
                 let kept = piece.kept || state == State::Blocked;

@@ -33,6 +33,8 @@ pub(crate) struct Run {
     pub(crate) deaths: u32,
     /// How often they were leased since version 5, up to 2.
     pub(crate) leases: u32,
+    /// Leased: they count for this tenant. Ready: they are throttled by its limit. Otherwise, or if none: 0.
+    pub(crate) tenant: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +68,18 @@ impl Run {
 
     /// Messages that nobody has had yet.
     pub(crate) fn fresh(first: u64, count: u64, state: State) -> Run {
-        Run { first, count, attempt: 1, state, priority: 0, kept: false, noted: false, deaths: 0, leases: 0 }
+        Run {
+            first,
+            count,
+            attempt: 1,
+            state,
+            priority: 0,
+            kept: false,
+            noted: false,
+            deaths: 0,
+            leases: 0,
+            tenant: 0,
+        }
     }
 
     /// Whether it may be one of them that consumers die of: then each goes to somebody who holds nothing
@@ -117,6 +130,7 @@ impl Run {
             noted: self.noted,
             deaths: self.deaths,
             leases: self.leases,
+            tenant: self.tenant,
             ..row::Run::default()
         };
         match self.state {
@@ -155,8 +169,8 @@ impl Run {
         let priority = u8::try_from(row.priority)
             .map_err(|_| StoreError(format!("a message range has invalid priority {}", row.priority)))?;
         let first = key::last_u64(key)?;
-        let row::Run { count, attempt, kept, noted, deaths, leases, .. } = row;
-        Ok(Run { first, count, attempt, state, priority, kept, noted, deaths, leases })
+        let row::Run { count, attempt, kept, noted, deaths, leases, tenant, .. } = row;
+        Ok(Run { first, count, attempt, state, priority, kept, noted, deaths, leases, tenant })
     }
 }
 
@@ -293,10 +307,18 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
             Some(key::held(sub, consumer, first)),
             Some(key::deadline_run(deadline_ms, Due::Lease, sub, first)),
         ],
-        State::Ready if run.goes_alone() && !total => {
-            [Some(key::suspect_run(sub, run.priority, first)), None]
+        State::Ready => {
+            let is_suspect = run.goes_alone() && !total;
+            let ready = if is_suspect { key::suspect_run(sub, run.priority, first) } else { ready };
+            [
+                Some(if run.tenant == 0 {
+                    ready
+                } else {
+                    key::throttled(sub, run.tenant, key::turn_of(&ready))
+                }),
+                None,
+            ]
         }
-        State::Ready => [Some(ready), None],
         State::Retrying { at_ms } => [Some(key::deadline_run(at_ms, Due::Retry, sub, first)), holds_up],
         State::Delayed { at_ms } => [Some(key::deadline_run(at_ms, Due::Delay, sub, first)), None],
         State::Parked => [Some(key::parked_run(sub, first)), None],
@@ -325,9 +347,12 @@ fn shift<S: Store>(
         State::Ready | State::Waiting => super::ready_limit::body_bytes(tx, sub.queue, run.first, run.end())?,
         _ => 0,
     };
+    if run.tenant != 0 {
+        super::limits::count(tx, sub, run, by)?;
+    }
     let row = tx.sub(sub)?;
     row.ready_body_bytes = by(row.ready_body_bytes, body_bytes);
-    if run.state == State::Ready && run.goes_alone() && !row.is_total() {
+    if run.state == State::Ready && run.goes_alone() && !row.is_total() && run.tenant == 0 {
         row.suspects = by(row.suspects, run.count);
     }
     let counter = match run.state {
@@ -362,7 +387,7 @@ pub(crate) fn take<S: Store>(
 ) -> Result<Run, StoreError> {
     let part = carve(tx, sub, run, from, to)?;
     uncount(tx, sub, &part)?;
-    Ok(part)
+    Ok(Run { tenant: 0, ..part })
 }
 
 /// Takes `from..to` out of a run, whose other parts stay. Counts nothing. Returns the part.

@@ -141,7 +141,7 @@ fn look<S: Store>(
                 continue;
             }
             Fate::NotTaken => {
-                gone.push((position, Why::Done));
+                gone.push((position, Why::Skipped));
                 continue;
             }
         };

@@ -209,7 +209,12 @@ impl Chunk {
 
     /// What stands for the ids of the messages that have one, with their positions.
     pub(crate) fn ids(&self) -> impl Iterator<Item = (u64, u128)> {
-        let positions = if self.has(IDENTIFIED) { self.first..self.end() } else { 0..0 };
+        self.ids_within(self.first, self.end())
+    }
+
+    /// The same for `from..to`.
+    pub(crate) fn ids_within(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, u128)> {
+        let positions = if self.has(IDENTIFIED) { from.max(self.first)..to.min(self.end()) } else { 0..0 };
         positions.filter_map(|position| {
             let id = self.hash_at(self.column(IDENTIFIED, position)?);
             (id != 0).then_some((position, id))

@@ -1,4 +1,4 @@
-//! Row types for message failure reasons.
+//! Row types for what consumers have said about a message: its failures and its progress.
 
 /// See [`super::Table::Failures`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -6,6 +6,8 @@ pub(crate) struct Failures {
     /// The last ones, oldest first.
     #[prost(message, repeated, tag = "1")]
     pub failures: Vec<Failure>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub progress: bytes::Bytes,
 }
 
 /// Why a message failed once.
@@ -20,4 +22,7 @@ pub struct Failure {
     /// As its consumer said.
     #[prost(string, tag = "3")]
     pub reason: String,
+    /// Only the latest stack trace of a message is kept.
+    #[prost(string, tag = "4")]
+    pub stack: String,
 }

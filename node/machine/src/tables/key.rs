@@ -2,7 +2,9 @@
 
 mod catalogue;
 mod deadline;
+mod options;
 mod outbox;
+mod ready;
 mod receipt;
 mod topology;
 
@@ -15,7 +17,9 @@ use crate::store::StoreError;
 
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
+pub(crate) use options::*;
 pub(crate) use outbox::*;
+pub(crate) use ready::*;
 pub(crate) use receipt::*;
 pub(crate) use topology::*;
 
@@ -270,23 +274,6 @@ pub(crate) fn message_id(id: QueueId, message_id: u128) -> Key {
 
 pub(crate) fn run(id: SubId, first_position: u64) -> Key {
     Key::table(Table::Run).sub(id).u64(first_position)
-}
-
-/// In the place of 255 for a priority: what goes out alone stands apart.
-const SUSPECTS: u8 = 127;
-
-pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
-    Key::table(Table::ReadyRun).sub(id).u8(u8::MAX - priority).u64(first_position)
-}
-
-/// One that goes out alone.
-pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
-    Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS - priority.min(SUSPECTS)).u64(first_position)
-}
-
-/// Where those begin that need not go out alone.
-pub(crate) fn ready_in_company(id: SubId) -> Key {
-    Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
 pub(crate) fn parked_run(id: SubId, first_position: u64) -> Key {

@@ -13,10 +13,12 @@ mod forward;
 pub(crate) mod hash;
 pub mod key;
 pub(crate) mod lane_page;
+mod limits;
 mod namespace;
 mod outbox;
 mod receipt;
 pub(crate) mod row;
+mod status;
 mod sub;
 pub(crate) mod time;
 mod topology;
@@ -68,7 +70,7 @@ pub enum Table {
     /// key of the run, for an idle producer (3) or a job (6) its id, for an expiry (5) namespace, queue and
     /// first position, for the oldest batch that is retained for a time (7) namespace and queue, for a key of
     /// the KV (8) namespace and key, for an unused queue (9) namespace and queue, for an outbox (10) its id
-    /// and key.
+    /// and key, for a status (11) or a bucket (12) its key.
     /// No value, but for an expiry: how many messages (u32), and of how many
     /// that was carried out already, if of some (u32).
     Deadline = 12,
@@ -196,4 +198,18 @@ pub enum Table {
     BindingCount = 54,
     /// Who took over the topology of a deleted user. Key: id of that user. Value: `row::Heir`.
     Heir = 55,
+    /// Key: namespace, queue, subscription. Value: `command::SubOptions`. Absent if it has none.
+    SubOptions = 56,
+    /// Key: namespace, queue, subscription, tenant (u64). Value: `row::Tenant`. Absent while empty.
+    Tenant = 57,
+    /// The ready runs that were set aside because of their tenant's limit. Key: as in [`Table::Tenant`], then
+    /// as the end of a key of [`Table::ReadyRun`]. No value.
+    Throttled = 58,
+    /// The first of those, for each tenant that is within its limits again. Key: as in [`Table::ReadyRun`].
+    /// Value: tenant (u64).
+    Unthrottled = 59,
+    /// Rate limits whose burst is not whole. Key: namespace, queue, seat, tenant (u64). Value: `row::Bucket`.
+    Bucket = 60,
+    /// Finished messages. Key: namespace, queue, seat, xxh3-128 of the id. Value: `row::Status`.
+    Status = 61,
 }

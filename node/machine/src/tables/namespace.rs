@@ -73,6 +73,9 @@ pub(crate) struct Namespace {
     /// Their size.
     #[prost(uint64, tag = "23")]
     pub record_bytes: u64,
+    /// The sum of `status_bytes` over its queues.
+    #[prost(uint64, tag = "24")]
+    pub status_bytes: u64,
 }
 
 impl Namespace {
@@ -82,7 +85,7 @@ impl Namespace {
 
     /// What counts against its byte quota.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        [self.kv_bytes, self.record_bytes, self.pinned_bytes, self.topology_bytes]
+        [self.kv_bytes, self.record_bytes, self.pinned_bytes, self.topology_bytes, self.status_bytes]
             .into_iter()
             .fold(self.bytes, u64::saturating_add)
     }

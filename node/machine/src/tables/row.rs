@@ -10,9 +10,11 @@ use crate::tables::Key;
 
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
+pub(crate) use super::limits::{Bucket, Limits, Tenant};
 pub(crate) use super::namespace::{Ends, Namespace, Namespaces};
 pub(crate) use super::outbox::{Link, Outbox, Pin, Staged, StagedMessage};
 pub(crate) use super::receipt::{Receipt, ReceiptPage};
+pub(crate) use super::status::Status;
 pub use super::sub::Counts;
 pub(crate) use super::sub::Sub;
 pub(crate) use super::topology::{Options, OwnedBinding, OwnedExchange};
@@ -155,6 +157,12 @@ pub(crate) struct Queue {
     /// How many outboxes hold its pending copies.
     #[prost(uint64, tag = "24")]
     pub outboxes: u64,
+    /// Size of its rows in [`super::Table::Status`].
+    #[prost(uint64, tag = "25")]
+    pub status_bytes: u64,
+    /// The headers that tell its waiting dead letters apart. The list only grows while it has outboxes.
+    #[prost(string, repeated, tag = "26")]
+    pub class_headers: Vec<String>,
 }
 
 /// Positions that were left out.
@@ -247,6 +255,9 @@ pub(crate) struct Run {
     /// How often they were leased since version 5, up to 2.
     #[prost(uint32, tag = "11")]
     pub leases: u32,
+    /// Leased: it counts for this tenant. Ready: it is throttled by this tenant's limit.
+    #[prost(uint64, tag = "12")]
+    pub tenant: u64,
 }
 
 /// See [`super::Table::Lane`].

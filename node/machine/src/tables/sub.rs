@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::row::Queue;
+use super::row::{Limits, Queue};
 use crate::command::{Order, Role, Settings};
 
 /// See [`super::Table::Sub`].
@@ -97,6 +97,21 @@ pub(crate) struct Sub {
     /// What [`super::Table::BodySizes`] has for its ready and waiting runs.
     #[prost(uint64, tag = "30")]
     pub ready_body_bytes: u64,
+    /// From its options.
+    #[prost(uint64, tag = "31")]
+    pub keep_status_ms: u64,
+    /// From its options.
+    #[prost(message, optional, tag = "32")]
+    pub limits: Option<Limits>,
+    /// How often its limits have changed.
+    #[prost(uint64, tag = "33")]
+    pub limits_revision: u64,
+    /// Messages in ready runs that are throttled. They are not among the `suspects`.
+    #[prost(uint64, tag = "34")]
+    pub throttled: u64,
+    /// Its limits have changed, so the throttled runs return to the others before anything is delivered.
+    #[prost(bool, tag = "35")]
+    pub is_rethrottling: bool,
 }
 
 /// What became of a subscription's messages since it began or was moved last.
@@ -145,6 +160,11 @@ impl Sub {
 
     pub(crate) fn is_keyed(&self) -> bool {
         self.settings.order() == Order::Key
+    }
+
+    /// Whether it has a row in [`super::Table::SubOptions`].
+    pub(crate) fn has_options(&self) -> bool {
+        self.keep_status_ms != 0 || self.limits.is_some()
     }
 
     /// Messages in ready runs that need not go out alone.

@@ -51,6 +51,8 @@ pub(super) fn ranges<'a>(
 /// Reasons that ranges may name: no more than there may be ranges.
 pub(super) fn reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most("reasons", reasons.len() as u64, SETTLE_RANGES_MAX as u64, "reasons")?;
-    let longest = reasons.iter().map(String::len).max().unwrap_or(0);
-    at_most("reason", longest as u64, REASON_BYTES_MAX as u64, "bytes")
+    reasons.iter().map(|one| quorate_terms::failure::split(one)).try_for_each(|(reason, stack)| {
+        at_most("reason", reason.len() as u64, REASON_BYTES_MAX as u64, "bytes")?;
+        at_most("stack", stack.len() as u64, crate::limits::STACK_BYTES_MAX as u64, "bytes")
+    })
 }

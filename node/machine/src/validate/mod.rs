@@ -7,6 +7,7 @@
 mod content;
 mod field;
 mod messages;
+mod sub_options;
 mod topology;
 mod transact;
 mod user;
@@ -15,6 +16,7 @@ pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};
 pub(crate) use messages::{publish, settle};
+pub(crate) use sub_options::set_sub_options;
 pub(crate) use topology::{bind, declare_exchange, declare_queue};
 pub(crate) use transact::transact;
 pub(crate) use user::put_user;

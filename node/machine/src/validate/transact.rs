@@ -3,12 +3,12 @@
 use super::field::{at_most, invalid, message, namespace};
 use super::messages::{batch, ranges, reasons};
 use crate::command::{
-    Cancel, Condition, LeaseRange, Outcome, Put, Require, RequireLengthBelow, RequireTail, RequireVersion,
-    SettleLease, SettleRange, TakeParked, Transact,
+    Cancel, Condition, LeaseRange, Outcome, Put, Report, Require, RequireLengthBelow, RequireTail,
+    RequireVersion, SettleLease, SettleRange, TakeParked, Transact,
 };
 use crate::limits::{
-    KV_VALUE_BYTES_MAX, PUBLISH_BYTES_MAX, SETTLE_MESSAGES_MAX, TRANSACTION_MESSAGES_MAX,
-    TRANSACTION_PARTS_MAX, TTL_MS_MAX,
+    KV_VALUE_BYTES_MAX, PROGRESS_BYTES_MAX, PUBLISH_BYTES_MAX, RESULT_BYTES_MAX, SETTLE_MESSAGES_MAX,
+    TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX, TTL_MS_MAX,
 };
 use crate::names::{KvKey, Name};
 use crate::ops::Range;
@@ -45,7 +45,31 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         }
         batch(&part.lengths, part.messages.len())?;
     }
-    command.put.iter().try_for_each(put)
+    command.put.iter().try_for_each(put)?;
+    reports(command)
+}
+
+fn reports(Transact { reports, settle, .. }: &Transact) -> Result<(), Refusal> {
+    if !reports.is_sorted_by(|one, next| one.nth < next.nth) {
+        return invalid("report", "a lease has at most one result or progress report");
+    }
+    let bytes = reports.iter().map(|report| report.value.len() as u64).sum();
+    at_most("report", bytes, PUBLISH_BYTES_MAX as u64, "bytes in a transaction")?;
+    reports.iter().try_for_each(|Report { nth, value }| {
+        let range = settle.get(*nth as usize).map(|lease| (lease.range.outcome(), lease.range.count));
+        match range {
+            Some((Outcome::Ack, 1)) => {
+                at_most("result", value.len() as u64, RESULT_BYTES_MAX as u64, "bytes")
+            }
+            Some((Outcome::Extend, 1)) => {
+                at_most("progress", value.len() as u64, PROGRESS_BYTES_MAX as u64, "bytes")
+            }
+            _ => invalid(
+                "report",
+                "a result needs the acknowledgement of one message, and progress an extension",
+            ),
+        }
+    })
 }
 
 /// Whether it is of a size that can be carried out.

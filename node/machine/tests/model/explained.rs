@@ -162,6 +162,7 @@ impl Cured {
             Some(
                 Obstacle::Active { .. }
                 | Obstacle::NoCredit { .. }
+                | Obstacle::ConcurrencyLimit { .. }
                 | Obstacle::Alone { .. }
                 | Obstacle::Held { .. }
                 | Obstacle::Leased { .. },
@@ -187,6 +188,7 @@ impl Cured {
             // Time passes.
             Some(
                 Obstacle::Looking { .. }
+                | Obstacle::RateLimit { .. }
                 | Obstacle::Delayed { .. }
                 | Obstacle::Retrying { .. }
                 | Obstacle::Failed { .. },

@@ -9,6 +9,7 @@ mod explained;
 mod forward;
 mod namespaces;
 mod ops;
+mod options;
 mod parked;
 mod publish;
 mod retain;
@@ -114,6 +115,17 @@ fn routed_entries() -> impl Strategy<Value = Vec<Entry>> {
             let middle = entry.ops.len() / 2;
             entry.ops.splice(middle..middle, ops);
         }
+        entries
+    })
+}
+
+/// Adds limits and statuses to some entries.
+fn with_options(entries: BoxedStrategy<Vec<Entry>>) -> impl Strategy<Value = Vec<Entry>> {
+    let first = [(0, 0), (1, 0), (2, 0), (2, 1)].map(|place| options::set_options(Just(place)));
+    let more = prop::collection::vec(prop::collection::vec(options::op(), 0..4), 0..40);
+    (entries, first, more).prop_map(|(mut entries, first, more)| {
+        entries[0].ops.extend(first);
+        entries[1..].iter_mut().zip(more).for_each(|(entry, ops)| drop(entry.ops.splice(..0, ops)));
         entries
     })
 }
@@ -331,6 +343,11 @@ proptest! {
         run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
     }
 
+    #[test]
+    fn limits_and_statuses_match_the_model(entries in with_options(prop_oneof![entries().boxed(), routed_entries().boxed()].boxed()), rows_max in prop::option::of(1u64..400)) {
+        run(entries, Some(Machine::with(rows_max.unwrap_or(ENTRY_ROWS), (FORMAT_VERSION, 0))), &mut Tally::new())?;
+    }
+
     /// An entry that has hardly begun leaves the rest to the next: order, figures and answers are those of
     /// the model that does as much.
     #[test]
@@ -378,6 +395,13 @@ fn random_search_covers_every_case() {
     }
     for _ in 0..CASES_COUNTED / 2 {
         let case = routed_entries().new_tree(&mut runner).expect("nothing is filtered").current();
+        run(case, None, &mut tally).expect("the model keeps its rules");
+    }
+    for _ in 0..CASES_COUNTED / 10 {
+        let case = with_options(self::entries().boxed())
+            .new_tree(&mut runner)
+            .expect("nothing is filtered")
+            .current();
         run(case, None, &mut tally).expect("the model keeps its rules");
     }
     let rare: Vec<(&str, u64)> = cases::CASES

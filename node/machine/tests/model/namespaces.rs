@@ -58,6 +58,7 @@ pub fn placed(mut op: Op) -> Op {
         Op::CreateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::UpdateSub(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::DeleteSub(one) => (&mut one.namespace, vec![&mut one.queue]),
+        Op::SetSubOptions(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Pause(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Seek(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Attach(one) => (&mut one.namespace, vec![&mut one.queue]),

@@ -57,6 +57,7 @@ pub enum Input {
     BeginEpoch { numbers_from: u64 },
     Fixed(Box<Op>),
     Twisted(Box<(Input, crate::topology::Twist)>),
+    Changed(Box<(Input, crate::options::Change)>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -289,6 +290,7 @@ impl Input {
             }
             Input::PutNamespace(putting) => putting.resolve(naive),
             Input::Fixed(op) => (**op).clone(),
+            Self::Changed(both) => both.1.apply(both.0.resolve(naive), naive),
             Input::Twisted(both) => both.1.apply(both.0.resolve_in_default(naive)),
             Input::Tick => Op::Tick(Tick {}),
             Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch { numbers_from: *numbers_from }),

@@ -163,8 +163,8 @@ fn nothing_waits_in_vain(naive: &Naive, queue: &Queue, sub: &Sub) -> Result<(), 
     let mut with_credit = consumers(naive, queue, sub).filter(|(id, row)| row.credit > 0 && !is_standby(id));
     let aside = with_credit.find(|(id, _)| !sub.following.contains_key(id)).filter(|_| is_waited_for);
     let active = consumers(naive, queue, sub).next();
-    if naive.unassigned.contains(&(queue.id, sub.id)) {
-        return Ok(()); // the next entry goes on
+    if naive.unassigned.contains(&(queue.id, sub.id)) || sub.is_limited() {
+        return Ok(()); // the next entry goes on, or `limits.rs` decides
     }
     for row in sub.open().filter(|row| row.at == At::Ready) {
         let waits =

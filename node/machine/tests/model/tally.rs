@@ -319,7 +319,7 @@ pub fn count(naive: &Naive, tally: &mut Tally) {
             Effect::Revoked { .. } => "revoked",
             Effect::Attached { .. } => "session attached",
             Effect::Ended { .. } => "ended",
-            Effect::KvChanged { .. } => "kv changed",
+            Effect::KvChanged { .. } | Effect::StatusChanged { .. } => "kv changed",
         };
         add(tally, case, 1);
     }

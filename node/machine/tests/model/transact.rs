@@ -249,6 +249,7 @@ impl Transacting {
         });
         Op::Transact(Transact {
             tolerance: 0,
+            reports: Vec::new(),
             namespace: namespace(),
             producer,
             epoch,

@@ -19,7 +19,7 @@ const BATCH: u64 = 64;
 const ROUNDS: u64 = 300;
 
 /// Counts the calls that a production build makes.
-struct Counting<'a>(&'a mut MemoryStore, Cell<u64>);
+pub struct Counting<'a>(pub &'a mut MemoryStore, pub Cell<u64>);
 
 impl Counting<'_> {
     fn count(&self) -> &MemoryStore {

@@ -224,7 +224,8 @@ fn no_operation_touches_more_rows_than_the_entry_limit() {
 }
 
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
-const FEW_ROWS: [&str; 13] = [
+const FEW_ROWS: [&str; 14] = [
+    "SetSubOptions",
     "DeclareExchange",
     "DeclareQueue",
     "RenewQueue",

@@ -122,7 +122,7 @@ fn entries(version: u32) -> Vec<Bytes> {
     entries.extend((version >= 2).then(|| batch(1_016, crate::owners::everything_new())));
     entries.extend((version >= 3).then(|| crate::batched::everything_new(version)));
     entries.extend((version >= 5).then(|| encode((1_020, crate::exchanges::everything_new()))));
-    entries.extend((version >= 6).then(|| encode((1_021, crate::outbox::everything_new()))));
+    entries.extend(entries_of_version_6().filter(|_| version >= 6).map(|ops| encode((1_021, ops))));
     entries
 }
 
@@ -425,7 +425,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
         assert_eq!(
             tables,
-            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 7 * u8::from(version >= 6))
+            (1..=43 + u8::from(version >= 2) + 4 * u8::from(version >= 5) + 13 * u8::from(version >= 6))
                 .collect(),
             "a row in every table"
         );
@@ -447,4 +447,11 @@ fn rows_from_the_lmdb_log_release_are_upgraded() {
         apply(&mut store, &Batch::new(time_ms, vec![Op::Tick(Tick {}).into()]).encode()).expect("a tick");
         check::check(&store).expect("the state stays sound");
     }
+}
+
+/// The commands about statuses each get an entry, because a lease is granted only at the end of one.
+fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
+    [crate::outbox::everything_new()]
+        .into_iter()
+        .chain(crate::status::everything_new(1_000).into_iter().map(|op| vec![op]))
 }

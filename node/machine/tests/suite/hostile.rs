@@ -66,7 +66,7 @@ fn valid() -> Vec<Op> {
     let got = Got { consumer: 1, position: 1, token: 1, attempt: 1 };
     let settings =
         Settings { order: 2, lease_ms: 500, backoff_first_ms: 3, backoff_last_ms: 9, ..Settings::default() };
-    let mut all = vec![
+    let all = vec![
         Op::CreateQueue(CreateQueue {
             namespace: "default".into(),
             name: "new".into(),
@@ -131,8 +131,7 @@ fn valid() -> Vec<Op> {
         Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
         Op::Tick(Tick {}),
     ];
-    all.extend(crate::exchanges::everything_new().into_iter().chain(administrative()));
-    all
+    [all, crate::status::everything_new(1), crate::exchanges::everything_new(), administrative()].concat()
 }
 
 /// What clients do not work with, but run the cluster.

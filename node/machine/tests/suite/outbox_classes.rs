@@ -77,6 +77,46 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
 }
 
 #[test]
+fn dead_letters_keep_their_order_when_a_new_binding_names_another_header() {
+    let mut both = Both::with([target("lower", 9), target("pay", 9), jobs("amq.headers", &[])]);
+    both.run(by_header("lower"));
+    let send = |both: &mut Both, case, kind, body| {
+        let mut message = with_header("case", case, body);
+        message.headers.extend(with_header("kind", kind, body).headers);
+        both.run(publish([message]));
+    };
+    for (case, kind, body) in [("x", "ship", '-'), ("x", "pay", 'A'), ("y", "ship", '-'), ("x", "pay", 'B')] {
+        send(&mut both, case, kind, body);
+    }
+    both.wait();
+    let to = r#"exchange "amq.headers" with the routing key "jobs""#;
+    assert_eq!(both.warnings("jobs"), [Warning::CopiesBlocked(to.into(), 3, Blocked::Unroutable)]);
+    let Op::Bind(mut pay) = by_header("pay") else { unreachable!() };
+    pay.binding.headers[0].name = "kind".into();
+    both.run(Op::Bind(pay));
+    "CD".chars().for_each(|body| send(&mut both, "x", "pay", body));
+    both.wait();
+    assert_eq!((both.bodies("pay").as_str(), both.counts()[0]), ("ABC", 2));
+}
+
+#[test]
+fn stopped_binding_does_not_delay_a_working_binding_to_the_same_queue() {
+    let mut both = Both::with([target("all", 9), target("dead", 9), jobs("amq.topic", &[])]);
+    both.run(bind("amq.topic", "all", "#"));
+    both.run(bind("amq.topic", "dead", "lower"));
+    ["root", "app"].into_iter().for_each(|name| both.set_user(name, true));
+    both.run_as("app", bind("amq.topic", "dead", "upper"));
+    both.run(both.put_user("app", Some(Vec::new())));
+    letters(&mut both, KEY, "AaBbC");
+    both.wait();
+    assert_eq!(both.bodies("dead"), "ab");
+    both.set_user("app", true);
+    letters(&mut both, KEY, "D");
+    both.wait();
+    assert_eq!([both.bodies("all"), both.bodies("dead")], ["AaBbC", "abABC"]);
+}
+
+#[test]
 fn dead_letters_with_different_keys_keep_their_order_while_the_exchange_has_no_binding() {
     let mut both = Both::with([target("dead", 9), jobs("amq.fanout", &[])]);
     letters(&mut both, KEY, "AaBbC");

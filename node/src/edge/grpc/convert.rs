@@ -32,8 +32,9 @@ pub fn message_out(stored: Bytes) -> Result<v1::Message, Failure> {
 
 /// A range of leases.
 pub fn range_in(range: v1::SettleRange) -> Range {
-    let v1::SettleRange { first_position, count, first_token, outcome, delay_ms, reason } = range;
-    Range { first_position, count, first_token, outcome: outcome_in(outcome), delay_ms, reason }
+    let v1::SettleRange { first_position, count, first_token, outcome, delay_ms, reason, stack } = range;
+    let reason = quorate_terms::failure::join(&reason, &stack);
+    Range { first_position, count, first_token, outcome: outcome_in(outcome), delay_ms, reason, report: None }
 }
 
 /// An outcome that is not known is refused by the machine, range by range.

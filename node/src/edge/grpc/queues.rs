@@ -146,6 +146,26 @@ impl Queues for Api {
         Ok(Response::new(stat_out(&stat, applied_index)))
     }
 
+    async fn message_status(
+        &self,
+        request: Request<v1::MessageStatusRequest>,
+    ) -> Result<Response<v1::MessageStatusResponse>, Status> {
+        let who = credentials(&request);
+        let v1::MessageStatusRequest { namespace, queue, subscription, id, wait_ms } = request.into_inner();
+        let context = self.admit(&who, namespace).await?;
+        let found = self.0.message_status(&context, (&queue, &subscription), &id, wait_ms).await;
+        let (found, applied_index) = found.map_err(Failure::from)?;
+        let mut response = v1::MessageStatusResponse { applied_index, ..Default::default() };
+        if let Some(status) = found {
+            (response.message, response.progress) = (Some(peeked_out(status.message)?), status.progress);
+            if let Some(finished) = status.finished {
+                response.outcome = convert::name_of(finished.outcome);
+                (response.finished_at_ms, response.result) = (finished.at_ms, finished.result);
+            }
+        }
+        self.long(&context, response)
+    }
+
     async fn trace(&self, request: Request<v1::TraceRequest>) -> Result<Response<v1::TraceResponse>, Status> {
         let who = credentials(&request);
         let v1::TraceRequest { namespace, queue, position, from } = request.into_inner();
@@ -254,8 +274,8 @@ fn peeked_out(peeked: Peeked) -> Result<v1::PeekedMessage, Failure> {
 }
 
 fn failure_out(failure: tables::Failure) -> v1::MessageFailure {
-    let tables::Failure { time_ms, attempt, reason } = failure;
-    v1::MessageFailure { time_ms, attempt, reason }
+    let tables::Failure { time_ms, attempt, reason, stack } = failure;
+    v1::MessageFailure { time_ms, attempt, reason, stack }
 }
 
 fn event_out(event: TraceEvent) -> v1::MessageEvent {

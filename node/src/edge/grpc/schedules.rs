@@ -53,6 +53,7 @@ fn schedule_in(schedule: v1::Schedule) -> Schedule {
 }
 
 fn schedule_out(schedule: Schedule) -> v1::Schedule {
-    let Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem } = schedule;
+    let Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem, paused: _ } =
+        schedule;
     v1::Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem }
 }

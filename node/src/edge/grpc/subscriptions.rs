@@ -1,6 +1,8 @@
 //! gRPC handlers for the `Subscriptions` service: subscriptions, their consumers and parked messages.
 
-use quorate_machine::command::{Action, CreateSub, Pause, Seek, Selector, Unpark, UpdateSub};
+use quorate_machine::command::{
+    Action, CreateSub, Pause, Seek, Selector, SetSubOptions, SubOptions, Unpark, UpdateSub,
+};
 use quorate_machine::read::{ConsumerInfo, Obstacle, SubInfo};
 use quorate_machine::reply::Unparked;
 use quorate_proto::v1;
@@ -54,6 +56,27 @@ impl Subscriptions for Api {
         let command = UpdateSub { queue, name, settings, filter, revision, forward, ..UpdateSub::default() };
         let revision = self.0.update_sub(&context, command).await.map_err(Failure::from)?;
         Ok(Response::new(v1::UpdateSubscriptionResponse { revision }))
+    }
+
+    async fn set_options(
+        &self,
+        request: Request<v1::SetOptionsRequest>,
+    ) -> Result<Response<v1::SetOptionsResponse>, Status> {
+        let who = credentials(&request);
+        let v1::SetOptionsRequest { namespace, queue, name, options } = request.into_inner();
+        let context = self.admit(&who, namespace).await?;
+        let v1::SubscriptionOptions {
+            keep_status_ms,
+            rate,
+            rate_period_ms,
+            burst,
+            max_concurrency,
+            limit_per,
+        } = options.unwrap_or_default();
+        let options = SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per };
+        let command = SetSubOptions { queue, name, options, ..SetSubOptions::default() };
+        self.0.set_sub_options(&context, command).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::SetOptionsResponse {}))
     }
 
     async fn delete(
@@ -143,9 +166,19 @@ impl Subscriptions for Api {
 }
 
 fn sub_out(sub: SubInfo) -> v1::Subscription {
-    let SubInfo { name, settings, filter, forward, revision, paused, stat } = sub;
+    let SubInfo { name, settings, filter, options, forward, revision, paused, stat } = sub;
+    let SubOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per } = options;
+    let options =
+        v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, max_concurrency, limit_per };
     let settings = Some(settings::settings_out(&settings, filter, forward));
-    v1::Subscription { name, settings, revision, paused, stat: Some(stat_out(&stat, 0)) }
+    v1::Subscription {
+        name,
+        settings,
+        revision,
+        paused,
+        stat: Some(stat_out(&stat, 0)),
+        options: Some(options),
+    }
 }
 
 fn consumer_out(consumer: ConsumerInfo) -> v1::ConsumerStat {
@@ -169,6 +202,12 @@ fn obstacle_out(obstacle: Obstacle) -> v1::Obstacle {
         Obstacle::Away { consumer, messages } => v1::Obstacle { consumer, ..of(Kind::Away, messages) },
         Obstacle::Active { consumer, messages } => v1::Obstacle { consumer, ..of(Kind::Active, messages) },
         Obstacle::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
+        Obstacle::RateLimit { header, tenant, until_ms, messages } => {
+            v1::Obstacle { header, key: tenant, until_ms, ..of(Kind::RateLimit, messages) }
+        }
+        Obstacle::ConcurrencyLimit { header, tenant, limit, messages } => {
+            v1::Obstacle { header, key: tenant, limit, ..of(Kind::ConcurrencyLimit, messages) }
+        }
         Obstacle::Empty => of(Kind::Empty, 0),
         Obstacle::Looking { positions } => of(Kind::Looking, positions),
         Obstacle::Delayed { messages } => of(Kind::Delayed, messages),

@@ -16,6 +16,7 @@ use super::producer::open_in;
 use super::status::Failure;
 use super::{Api, commit, convert};
 use crate::service::Context;
+use crate::service::settle::Range;
 use crate::service::transactions::{Counts, Transaction};
 
 #[tonic::async_trait]
@@ -89,7 +90,7 @@ fn transaction_in(request: v1::TransactRequest) -> Result<Transaction, Failure> 
     } = request;
     let settle = settle.into_iter().map(|lease| {
         let range = lease.range.ok_or_else(|| Failure::invalid("settle: each lease requires a range"))?;
-        Ok((lease.queue, lease.subscription, convert::range_in(range)))
+        Ok((lease.queue, lease.subscription, Range { report: lease.report, ..convert::range_in(range) }))
     });
     Ok(Transaction {
         producer,
@@ -125,8 +126,8 @@ fn require_in(require: v1::Require) -> Require {
 }
 
 fn cancel_in(cancel: v1::Cancel) -> Cancel {
-    let v1::Cancel { queue, position, id, if_delayed } = cancel;
-    Cancel { queue, position, id, if_delayed }
+    let v1::Cancel { queue, position, id, if_delayed, in_any_state } = cancel;
+    Cancel { queue, position, id, if_delayed, in_any_state }
 }
 
 fn take_parked_in(one: v1::TakeParked) -> TakeParked {

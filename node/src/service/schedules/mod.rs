@@ -58,6 +58,8 @@ pub struct Schedule {
     pub last_ms: u64,
     /// Why it cannot publish; empty if no cause is known.
     pub problem: String,
+    /// It publishes nothing until it is resumed. Replacing it does not change that.
+    pub paused: bool,
 }
 
 /// Why schedules failed, by namespace and name, with the time that each could not keep.
@@ -91,7 +93,8 @@ impl Service {
         loop {
             attempts += 1;
             let (known, version) = self.schedule(context, &name, Some(&queue)).await?;
-            let same = known.filter(|known| known.cron == cron && known.time_zone == time_zone);
+            let paused = known.as_ref().is_some_and(|known| known.paused);
+            let same = known.filter(|known| !paused && known.cron == cron && known.time_zone == time_zone);
             let (next_ms, last_ms) = match same {
                 Some(known) => (known.next_ms, known.last_ms),
                 None => (timetable.after(self.shard(context)?.time.now_ms()).unwrap_or_default(), 0),
@@ -105,7 +108,8 @@ impl Service {
             let shard = self.shard(context)?;
             let owner =
                 context.principal().caller().filter(|_| has_owners(shard)).map_or(0, |owner| owner.user);
-            let row = Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, owner };
+            let next_ms = if paused { 0 } else { next_ms };
+            let row = Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, owner, paused };
             match self.write_schedule(context, write(&key, version, Some(&row))).await {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
                 }
@@ -113,6 +117,37 @@ impl Service {
                     done?;
                     return Ok(self.shown(shard, context, &name, row).map_err(QueryError::from)?);
                 }
+            }
+        }
+    }
+
+    /// Pauses a schedule, or resumes it from its next occurrence. Returns false if it does not exist.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn pause_schedule(
+        &self,
+        context: &Context,
+        name: &str,
+        paused: bool,
+    ) -> Result<bool, CommandError> {
+        check_name("name", name)?;
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let (row, version) = match self.schedule(context, name, None).await? {
+                (Some(row), version) if row.paused != paused => (row, version),
+                (known, _) => return Ok(known.is_some()),
+            };
+            let next = Timetable::parse(&row.cron, &row.time_zone)?.after(self.shard(context)?.time.now_ms());
+            let row = Row { paused, next_ms: next.filter(|_| !paused).unwrap_or(0), ..row };
+            match self
+                .write_schedule(context, write(&format!("{SCHEDULE_PREFIX}{name}"), version, Some(&row)))
+                .await
+            {
+                Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) if attempts < ATTEMPTS_MAX => {
+                }
+                done => return done.map(|()| true),
             }
         }
     }
@@ -171,9 +206,10 @@ impl Service {
         let failure =
             self.0.schedules.failures.lock().get(&(context.namespace().into(), name.into())).cloned();
         let failure = failure.filter(|(due_ms, _)| *due_ms == row.next_ms).map(|(_, why)| why);
-        let (name, problem) = (name.to_owned(), problem.or(failure).unwrap_or_default());
-        let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, .. } = row;
-        Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem })
+        let paused = row.paused.then(|| "it is paused".to_owned());
+        let (name, problem) = (name.to_owned(), problem.or(failure).or(paused).unwrap_or_default());
+        let Row { cron, time_zone, queue, message, skip_missed, next_ms, last_ms, paused, .. } = row;
+        Ok(Schedule { name, cron, time_zone, queue, message, skip_missed, next_ms, last_ms, problem, paused })
     }
 
     /// A schedule and its version, for whoever may publish to its queue, and to the one that it is to have.

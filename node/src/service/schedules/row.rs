@@ -31,6 +31,9 @@ pub(super) struct Row {
     /// Id of the user who set it; 0 without users, and before version 2.
     #[prost(uint64, tag = "8")]
     pub(super) owner: u64,
+    /// `next_ms` is 0 then, so that older nodes do not publish either.
+    #[prost(bool, tag = "9")]
+    pub(super) paused: bool,
 }
 
 /// Writes or deletes the schedule's key, if it is as it was.

@@ -76,6 +76,11 @@ impl Hub {
         self.watches.add(quorate_machine::effect::key_hash(key))
     }
 
+    /// The same for the status of a message with this id.
+    pub fn watch_status(&self, id: &str) -> Option<Watch> {
+        self.watches.add(quorate_machine::effect::id_hash(id))
+    }
+
     /// The same for the queue with this id.
     pub fn watch_queue(&self, queue: u64) -> Option<Watch> {
         self.queue_watches.add(queue)
@@ -135,7 +140,9 @@ impl Hub {
             Effect::Assigned { consumer, lease } => (consumer, Notification::Assigned(lease)),
             Effect::Revoked { consumer, lease } => (consumer, Notification::Revoked(lease)),
             Effect::Ended { consumer } => (consumer, Notification::Ended),
-            Effect::KvChanged { key, .. } => return self.watches.tell(key),
+            Effect::KvChanged { key, .. } | Effect::StatusChanged { id: key } => {
+                return self.watches.tell(key);
+            }
         };
         let mut consumers = self.consumers.lock();
         let Some(known) = consumers.get_mut(&consumer) else { return };

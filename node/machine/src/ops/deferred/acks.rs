@@ -94,7 +94,7 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             }
             let part = runs::take(tx, sub, &run, from, to)?;
             tx.sub(sub)?.counts.acknowledged += part.count;
-            leave_leased(tx, sub, &part, Why::Done)?;
+            leave_leased(tx, sub, &part, Why::Acknowledged)?;
             tx.touch(sub);
             run = run.part(to, run.end());
         }

@@ -20,6 +20,8 @@ pub(crate) enum Due {
     Kv = 8,
     Unused = 9,
     Outbox = 10,
+    Status = 11,
+    Refill = 12,
 }
 
 impl Due {
@@ -36,6 +38,8 @@ impl Due {
             Due::Kv => Kind::Kv,
             Due::Unused => Kind::Unused,
             Due::Outbox => Kind::Outbox,
+            Due::Status => Kind::Status,
+            Due::Refill => Kind::Refill,
         }
     }
 }
@@ -75,6 +79,8 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         8 => Some(Due::Kv),
         9 => Some(Due::Unused),
         10 => Some(Due::Outbox),
+        11 => Some(Due::Status),
+        12 => Some(Due::Refill),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

@@ -35,11 +35,25 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
     let command = finished.await.map_err(|error| error.to_string())?;
     sleep(millis(&command["work_ms"]).unwrap_or_default()).await;
     let add = |tx, step| wire::step(&job.client(), tx, step);
+    let steps = || list(&command["steps"]).iter().fold(job.transaction(), add);
+    if let Some(progress) = command.get("progress") {
+        job.progress(progress).await.map_err(|error| error.to_string())?;
+    }
     Ok(match text(&command["outcome"]) {
         "ack" => ().into(),
         "fail" => return Err(text(&command["reason"]).into()),
         "reply" => job.reply(&command["value"]).into(),
-        "commit" => list(&command["steps"]).iter().fold(job.transaction(), add).into(),
+        "result" => job.result(&command["value"]).into(),
+        "commit" => steps().into(),
+        "commit_inside" => steps().commit().await.map(drop).into(),
+        "forget" => {
+            drop(steps());
+            ().into()
+        }
+        "abandon" => {
+            steps().abandon();
+            ().into()
+        }
         _ => wire::outcome(&command).into(),
     })
 }

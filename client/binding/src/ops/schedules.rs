@@ -1,0 +1,66 @@
+//! Creates, lists and deletes cron schedules.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use quorate_client::{Cron, Schedule};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Answer, State};
+use crate::wire::{ContentType, Incoming, Outgoing, Reply};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Action {
+    Put(Box<New>),
+    Delete(String),
+    List,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct New {
+    name: String,
+    cron: String,
+    time_zone: String,
+    skip_missed: bool,
+    queue: String,
+    content_type: ContentType,
+    message: Outgoing,
+}
+
+/// Replies with the schedule that was put, with `null`, or with the list.
+pub(super) async fn run(state: Arc<State>, action: Action, given: Bytes) -> Answer {
+    let (schedules, mut data) = (state.client.schedules(), Vec::new());
+    let value: Value = match action {
+        Action::Put(new) => {
+            let New { name, cron, time_zone, skip_missed, queue, content_type, message } = *new;
+            let cron = Cron { expression: cron, time_zone, skip_missed };
+            let queue = state.client.queue_with::<Bytes, _>(queue, content_type);
+            describe(&schedules.put(&name, &cron, &queue, message.message(&given)?).await?, None, &mut data)
+        }
+        Action::Delete(name) => schedules.delete(&name).await?.into(),
+        Action::List => {
+            let (all, problems) = (schedules.list().await?, schedules.problems().await?);
+            all.iter().map(|one| describe(one, problems.get(&one.name), &mut data)).collect()
+        }
+    };
+    Ok(Reply::with(&value, data))
+}
+
+fn describe(schedule: &Schedule, problem: Option<&String>, data: &mut Vec<u8>) -> Value {
+    let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    json!({
+        "name": schedule.name,
+        "cron": schedule.cron.expression,
+        "time_zone": schedule.cron.time_zone,
+        "skip_missed": schedule.cron.skip_missed,
+        "queue": schedule.queue,
+        "message": Incoming::new((0, 0, 0, 0), (&schedule.message.meta, "", &schedule.message.value), data),
+        "next_ms": schedule.next.map(ms),
+        "last_ms": schedule.last.map(ms),
+        "problem": problem,
+    })
+}

@@ -1,0 +1,130 @@
+//! Changes some settings of a queue or subscription, and keeps the others.
+//!
+//! The current settings are written in the form of `settings`, and the host's keys replace theirs. A `null`
+//! restores the default.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{Client, Error, QueueSettings, Reason, SubscriptionOptions, SubscriptionSettings};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use crate::settings::{Queue, Subscription};
+use crate::wire::{Blob, parse, snake_case};
+
+pub(crate) type Changes = Map<String, Value>;
+
+/// Settings that are valid only with another, and so go when that is removed. A new rate gets a new burst.
+const DEPENDENT: [(&str, &str); 4] =
+    [("max_attempts", "on_exhausted"), ("max_lag", "on_lag"), ("rate", "rate_period_ms"), ("rate", "burst")];
+
+pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
+    loop {
+        let current = client.queues().show(name).await?;
+        let mut new = QueueSettings::from(merged::<Queue>(of_queue(&current.settings), changes)?);
+        if new.max_length.or(new.max_bytes).is_none() && !changes.contains_key("on_full") {
+            new.on_full = None;
+        }
+        match client.queues().update(name, &new, current.revision).await {
+            Err(error) if error.reason() == Some(&Reason::RevisionChanged) => {}
+            done => return done.map(drop),
+        }
+    }
+}
+
+pub(crate) async fn subscription(
+    client: &Client,
+    (queue, name): (&str, &str),
+    changes: &Changes,
+    data: &[u8],
+) -> Result<(), Error> {
+    let subs = client.subscriptions(queue);
+    loop {
+        // For an unknown name, the update gives the error.
+        let current = subs.list().await?.into_iter().find(|sub| sub.name == name).unwrap_or_default();
+        let (old, mut data) = (subs.options().await?.remove(name).unwrap_or_default(), data.to_vec());
+        let new: Subscription = merged(of_subscription(&current.settings, &old, &mut data), changes)?;
+        let (mut options, settings) = (new.options(), new.settings(&Bytes::from(data))?);
+        if options.rate == 0 && options.max_concurrency == 0 && !changes.contains_key("limit_per") {
+            options.limit_per.clear();
+        }
+        if settings != current.settings || current.revision == 0 {
+            match subs.update(name, &settings, current.revision).await {
+                Err(error) if error.reason() == Some(&Reason::RevisionChanged) => continue,
+                done => done?,
+            };
+        }
+        return if options == old { Ok(()) } else { subs.set_options(name, &options).await };
+    }
+}
+
+fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {
+    let mut all = current.as_object().cloned().unwrap_or_default();
+    for (main, dependent) in DEPENDENT {
+        if changes.get(main).is_some_and(|value| value.is_null() || dependent == "burst") {
+            all.remove(dependent);
+        }
+    }
+    all.extend(changes.clone());
+    all.retain(|_, value| !value.is_null());
+    parse(&Value::Object(all).to_string())
+}
+
+fn ms(time: Duration) -> u64 {
+    time.as_millis() as u64
+}
+
+fn of_queue(settings: &QueueSettings) -> Value {
+    let QueueSettings { ttl, priorities, max_length, max_bytes, on_full, retain, routes, trace_bytes } =
+        settings;
+    json!({
+        "ttl_ms": ttl.map(ms),
+        "priorities": priorities,
+        "max_length": max_length,
+        "max_bytes": max_bytes,
+        "on_full": on_full.map(snake_case),
+        "retain": {
+            "until_done": retain.until_done,
+            "age_ms": retain.age.map(ms),
+            "bytes": retain.bytes,
+            "count": retain.count,
+            "latest_per_key": retain.latest_per_key,
+        },
+        "routes": routes,
+        "trace_bytes": trace_bytes,
+    })
+}
+
+fn of_subscription(
+    settings: &SubscriptionSettings,
+    options: &SubscriptionOptions,
+    data: &mut Vec<u8>,
+) -> Value {
+    let filter = settings.filter.as_ref().map(|filter| {
+        let headers = filter.headers.iter().map(|(name, value)| (name, Blob::text_or_span(value, data)));
+        json!({ "subject": filter.subject, "headers": Vec::from_iter(headers) })
+    });
+    let quorate_client::Forward { exhausted, parked, expired, dropped } = &settings.forward;
+    json!({
+        "order": snake_case(settings.order),
+        "lease_ms": settings.lease.map(ms),
+        "backoff_ms": settings.backoff.map(|(first, longest)| [ms(first), ms(longest)]),
+        "jitter_percent": settings.jitter_percent,
+        "max_attempts": settings.max_attempts,
+        "on_exhausted": settings.on_exhausted.map(snake_case),
+        "max_deaths": settings.max_deaths,
+        "per_key_inflight": settings.per_key_inflight,
+        "auto_ack": settings.auto_ack,
+        "max_lag": settings.max_lag,
+        "on_lag": settings.on_lag.map(snake_case),
+        "filter": filter,
+        "forward": { "exhausted": exhausted, "parked": parked, "expired": expired, "dropped": dropped },
+        "keep_status_ms": ms(options.keep_status),
+        "rate": options.rate,
+        "rate_period_ms": ms(options.rate_period),
+        "burst": options.burst,
+        "max_concurrency": options.max_concurrency,
+        "limit_per": options.limit_per,
+    })
+}

@@ -1,0 +1,64 @@
+//! Sends a transaction, and converts its response.
+
+use quorate_proto::v1;
+use quorate_proto::v1::require::Condition;
+use tracing::Instrument as _;
+
+use crate::consumer::PendingAck;
+use crate::error::{Error, Unmet};
+use crate::producer::Receipt;
+use crate::transaction::{Committed, Placed, Skipped, Transaction};
+
+/// The detail that marks an unmet [`Transaction::require_length_below`].
+pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
+
+impl Transaction {
+    /// After a refusal it can run again.
+    pub(crate) async fn run(&mut self) -> Result<(Committed, Skipped), Error> {
+        self.forgotten = None;
+        if let Some(error) = &self.spoilt {
+            return Err(error.clone());
+        }
+        let done = match self.coordinated.is_empty() {
+            true => self.send(&self.parts).await?,
+            false => Box::pin(self.coordinate()).await?,
+        };
+        self.acks.iter().for_each(PendingAck::committed);
+        let published = done.published.into_iter().map(|placed| {
+            let receipts = placed.positions.iter().flat_map(receipts).collect();
+            Placed { queue: placed.queue, receipts }
+        });
+        let skipped = Skipped { unroutable: done.unroutable, rejected: done.rejected };
+        Ok((Committed { published: published.collect(), versions: done.versions }, skipped))
+    }
+
+    pub(crate) async fn send(&self, parts: &v1::TransactRequest) -> Result<v1::TransactResponse, Error> {
+        let transacting = self.core.session.transact(&self.core.calls, parts);
+        let done = transacting.instrument(tracing::debug_span!("transact")).await;
+        done.map_err(|error| named(error, &parts.require))
+    }
+}
+
+/// A server says which requirement does not hold by its number; people want to know of which key.
+fn named(error: Error, require: &[v1::Require]) -> Error {
+    let Error::Refused(mut refusal) = error else { return error };
+    let Some(Unmet::Require { nth, found }) = refusal.unmet else { return Error::Refused(refusal) };
+    match require.get(nth).and_then(|one| one.condition.as_ref()) {
+        Some(Condition::Version(v1::RequireVersion { key, version })) => {
+            let is =
+                |version| if version == 0 { "is absent".into() } else { format!("has version {version}") };
+            refusal.message =
+                format!("the key {key:?} {}; the transaction requires that it {}", is(found), is(*version));
+        }
+        Some(Condition::LengthBelow(_)) => {
+            refusal.details = refusal.details.iter().chain([LENGTH_BELOW]).collect()
+        }
+        _ => {}
+    }
+    Error::Refused(refusal)
+}
+
+fn receipts(run: &v1::PositionRun) -> impl Iterator<Item = Receipt> + use<> {
+    let duplicate = run.duplicate;
+    (run.first_position..).take(run.count as usize).map(move |position| Receipt { position, duplicate })
+}

@@ -1,0 +1,240 @@
+//! The status, progress and result of a message that was published with an id.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::v1;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::answers::{MessageFailure, MessageState, PeekedMessage};
+use crate::calls::Caller;
+use crate::consumer::Delivery;
+use crate::error::Error;
+use crate::kv::WAIT_MAX;
+use crate::queue::Queue;
+use crate::transaction::Transaction;
+
+/// Where the latest message with an id stands in a subscription. A finished message has a status only for
+/// [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # use quorate_client::{Client, Error, Message};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let reports = client.queue::<u64>("reports");
+/// client.transaction().publish(&reports, Message::new(1042).id("report-1042")).commit().await?;
+/// if let Some(status) = reports.wait("report-1042", Duration::from_secs(60)).await? {
+///     println!("{:?}: {:?}", status.state, status.result_json::<String>()?);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageStatus {
+    /// Position in the queue.
+    pub position: u64,
+    /// Delivery state.
+    pub state: MessageState,
+    /// Failures so far, plus one.
+    pub attempt: u32,
+    /// Publish time, in Unix milliseconds (cluster clock).
+    pub published_at_ms: u64,
+    /// When its lease, delay or backoff ends.
+    pub due_at_ms: Option<u64>,
+    /// Name of the consumer that holds it; may be empty.
+    pub consumer: String,
+    /// The last eight failures that had a reason, oldest first.
+    pub failures: Vec<MessageFailure>,
+    /// The latest stack trace among them; may be empty.
+    pub stack: String,
+    /// What a handler reported last; may be empty.
+    pub progress: Bytes,
+    /// How it finished, in the state [`MessageState::Done`].
+    pub outcome: Option<Finish>,
+    /// When it finished.
+    pub finished_at_ms: Option<u64>,
+    /// What came with the acknowledgement; may be empty.
+    pub result: Bytes,
+}
+
+/// How a message left its subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Finish {
+    /// A consumer acknowledged it.
+    Acknowledged,
+    /// It was cancelled.
+    Cancelled,
+    /// Its time to live ended.
+    Expired,
+    /// It was discarded, by the retry policy or by an operator.
+    Discarded,
+    /// A limit removed it.
+    Dropped,
+    /// In a way that this client does not know.
+    Other,
+}
+
+impl MessageStatus {
+    /// Decodes the result as JSON; `None` if there is none.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`].
+    pub fn result_json<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        self.decode("result", &self.result)
+    }
+
+    /// Decodes the progress as JSON; `None` if there is none.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`].
+    pub fn progress_json<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        self.decode("progress", &self.progress)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, what: &str, json: &[u8]) -> Result<Option<T>, Error> {
+        (!json.is_empty()).then(|| serde_json::from_slice(json)).transpose().map_err(|error| {
+            Error::WrongType {
+                what: format!("the {what} of message {}", self.position),
+                problem: error.to_string(),
+            }
+        })
+    }
+
+    fn from_wire(wire: v1::MessageStatusResponse) -> Option<Self> {
+        let message = wire.message?;
+        let stack = message.failures.iter().map(|failure| &failure.stack).rfind(|stack| !stack.is_empty());
+        let stack = stack.cloned().unwrap_or_default();
+        let PeekedMessage {
+            position, state, attempt, published_at_ms, due_at_ms, consumer, failures, ..
+        } = PeekedMessage::from_wire(message);
+        let outcome = (state == MessageState::Done).then_some(match wire.outcome.as_str() {
+            "acknowledged" => Finish::Acknowledged,
+            "cancelled" => Finish::Cancelled,
+            "expired" => Finish::Expired,
+            "discarded" => Finish::Discarded,
+            "dropped" => Finish::Dropped,
+            _ => Finish::Other,
+        });
+        Some(Self {
+            position,
+            state,
+            attempt,
+            published_at_ms,
+            due_at_ms,
+            consumer,
+            failures,
+            stack,
+            progress: wire.progress,
+            outcome,
+            finished_at_ms: outcome.map(|_| wire.finished_at_ms),
+            result: wire.result,
+        })
+    }
+}
+
+/// Waits up to `at_most` until the message is finished or parked.
+pub(crate) async fn read(
+    calls: &Caller,
+    (queue, subscription): (&str, &str),
+    id: &str,
+    at_most: Duration,
+) -> Result<Option<MessageStatus>, Error> {
+    let begun = Instant::now();
+    loop {
+        let wait = at_most.saturating_sub(begun.elapsed()).min(WAIT_MAX);
+        let request = v1::MessageStatusRequest {
+            namespace: calls.namespace(),
+            queue: queue.into(),
+            subscription: subscription.into(),
+            id: id.into(),
+            wait_ms: wait.as_millis() as u64,
+        };
+        let found = MessageStatus::from_wire(calls.read_by(calls.deadline() + wait, request).await?);
+        let state = found.as_ref().map_or(MessageState::Done, |status| status.state);
+        if matches!(state, MessageState::Done | MessageState::Parked) || begun.elapsed() >= at_most {
+            return Ok(found);
+        }
+    }
+}
+
+impl<T, C> Queue<T, C> {
+    /// Returns the status of the message with this id in the subscription `default`; `None` if it is unknown.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE` or `UNKNOWN_SUBSCRIPTION`; [`Error::NoLeader`].
+    pub async fn status(&self, id: &str) -> Result<Option<MessageStatus>, Error> {
+        self.wait_in("", id, Duration::ZERO).await
+    }
+
+    /// Like [`Queue::status`], but waits until the message is finished or parked. After `at_most` it returns
+    /// the status as it is. An unknown id returns at once.
+    ///
+    /// # Errors
+    /// Same as [`Queue::status`]; reason `INVALID` if the subscription keeps no statuses.
+    pub async fn wait(&self, id: &str, at_most: Duration) -> Result<Option<MessageStatus>, Error> {
+        self.wait_in("", id, at_most).await
+    }
+
+    /// Like [`Queue::wait`], in any subscription. Zero does not wait.
+    ///
+    /// # Errors
+    /// Same as [`Queue::wait`].
+    pub async fn wait_in(
+        &self,
+        subscription: &str,
+        id: &str,
+        at_most: Duration,
+    ) -> Result<Option<MessageStatus>, Error> {
+        read(&self.core().calls, (self.name(), subscription), id, at_most).await
+    }
+
+    /// Cancels the message with this id in every subscription that has not finished with it. A handler that
+    /// works on it is cancelled, and cannot commit any more. Returns false if there is no such message.
+    ///
+    /// # Errors
+    /// Same as [`Transaction::commit`].
+    pub async fn cancel(&self, id: &str) -> Result<bool, Error> {
+        match Transaction::new(self.core().clone()).cancel_unfinished(self.name(), id).commit().await {
+            Err(error) if error.reason() == Some(&crate::Reason::UnknownMessage) => Ok(false),
+            done => done.map(|_| true),
+        }
+    }
+}
+
+impl crate::Client {
+    /// Reports how far the work on a message is, as JSON of at most 1 KiB, which its [`MessageStatus`] shows.
+    /// It also renews the lease. It is ignored if the message has no id, or no statuses are kept.
+    ///
+    /// # Errors
+    /// Reason `PRECONDITION_FAILED` if the lease has ended, for example because the message was cancelled.
+    /// Otherwise the same as [`Transaction::commit`].
+    pub async fn report_progress<T>(
+        &self,
+        delivery: &Delivery<T>,
+        progress: &impl Serialize,
+    ) -> Result<(), Error> {
+        let (place, report) = (delivery.place(), crate::json::encode(progress).map_err(Error::Encode)?);
+        let Some(renewal) = delivery.renewal() else { return Ok(()) };
+        let mut transaction = self.transaction();
+        let range = v1::SettleRange {
+            first_position: delivery.position,
+            count: 1,
+            first_token: delivery.token,
+            outcome: v1::Outcome::Extend.into(),
+            delay_ms: renewal.as_millis() as u64,
+            ..v1::SettleRange::default()
+        };
+        let (queue, subscription) = (place.queue.clone(), place.subscription.clone());
+        transaction.parts.settle.push(v1::SettleLease {
+            queue,
+            subscription,
+            range: Some(range),
+            report: Some(report),
+        });
+        transaction.commit().await.map(drop)
+    }
+}

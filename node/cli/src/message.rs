@@ -1,0 +1,152 @@
+//! `quorate message status|cancel`: shows, waits for and cancels a message by its id.
+
+use std::time::Duration;
+
+use quorate_client::{Finish, MessageState, MessageStatus};
+use serde_json::{Map, Value, json};
+
+use super::Failure;
+use super::json::{printable, put_bytes};
+use super::options::Options;
+use super::output::{Format, print_json, print_line};
+use super::units::{duration, rfc3339};
+
+#[derive(clap::Subcommand)]
+pub(super) enum Cmd {
+    /// Show a message's state, failures, progress and result.
+    #[command(after_help = "\
+Examples:
+  Show what happened to a message:
+    quorate message status orders remind-8
+  Keep statuses, so that finished messages are known too:
+    quorate queue update orders --keep-status 7d
+    quorate message status orders remind-8 -o json
+")]
+    Status {
+        #[command(flatten)]
+        named: Named,
+        /// The subscription.
+        #[arg(long, value_name = "NAME", default_value = "default")]
+        sub: String,
+        /// Wait this long until the message is finished or parked; requires --keep-status on the subscription.
+        /// Exits with 0 only if it was acknowledged, and with 3 if the time runs out.
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        wait: Option<Duration>,
+    },
+    /// Cancel a message in every subscription that has not finished with it, even while it is being handled.
+    #[command(after_help = "\
+Examples:
+  Cancel a message:
+    quorate message cancel orders remind-8
+  Publish a message with an id, cancel it, and print JSON:
+    quorate publish orders hello --id order-9
+    quorate message cancel orders order-9 -o json
+")]
+    Cancel(Named),
+}
+
+#[derive(clap::Args)]
+pub(super) struct Named {
+    /// The queue.
+    queue: String,
+    /// The id with which the message was published.
+    id: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::Status { named: Named { queue, id, options }, sub, wait } => {
+            let found =
+                options.client()?.raw_queue(queue).wait_in(&sub, &id, wait.unwrap_or_default()).await?;
+            let action = "check the id; finished messages are known only for the time of --keep-status";
+            let status =
+                found.ok_or_else(|| unknown(format!("no status is known for the id {id:?}"), action, &id))?;
+            match options.output {
+                Format::Json => print_json(&to_json(&status))?,
+                Format::Table => lines(&status).iter().try_for_each(|line| print_line(line))?,
+            }
+            match (wait, status.state) {
+                (None, _) => Ok(()),
+                _ if status.outcome == Some(Finish::Acknowledged) => Ok(()),
+                (_, MessageState::Done | MessageState::Parked) => {
+                    Err(Failure::new("the message was not acknowledged", ""))
+                }
+                _ => Err(Failure::time(
+                    "the message is not finished yet",
+                    "wait longer, or run `quorate explain`",
+                )),
+            }
+        }
+        Cmd::Cancel(Named { queue, id, options }) => {
+            if !options.client()?.raw_queue(&queue).cancel(&id).await? {
+                let action = "check the id; `quorate message status` shows whether it has finished";
+                return Err(unknown(format!("no unfinished message has the id {id:?}"), action, &id));
+            }
+            match options.output {
+                Format::Json => print_json(&json!({ "queue": queue, "id": id, "cancelled": true })),
+                Format::Table => print_line(&format!("cancelled {id} of {queue}")),
+            }
+        }
+    }
+}
+
+fn unknown(what: String, action: &str, id: &str) -> Failure {
+    Failure::new(what, action).because("UNKNOWN_MESSAGE", ("id", id))
+}
+
+fn word(variant: impl std::fmt::Debug) -> String {
+    format!("{variant:?}").to_lowercase()
+}
+
+fn to_json(status: &MessageStatus) -> Value {
+    let failures = status.failures.iter();
+    let failures = failures
+        .map(|it| json!({ "at": rfc3339(it.failed_at_ms), "attempt": it.attempt, "reason": it.reason }));
+    let mut object = Map::new();
+    for (name, value) in [
+        ("position", status.position.into()),
+        ("state", word(status.state).into()),
+        ("attempt", status.attempt.into()),
+        ("published_at", rfc3339(status.published_at_ms).into()),
+        ("due_at", status.due_at_ms.map(rfc3339).into()),
+        ("outcome", status.outcome.map(word).into()),
+        ("finished_at", status.finished_at_ms.map(rfc3339).into()),
+        ("failures", failures.collect::<Value>()),
+        ("consumer", status.consumer.clone().into()),
+        ("stack", status.stack.clone().into()),
+    ] {
+        object.insert(name.into(), value);
+    }
+    put_bytes(&mut object, "progress", &status.progress);
+    put_bytes(&mut object, "result", &status.result);
+    Value::Object(object)
+}
+
+fn lines(status: &MessageStatus) -> Vec<String> {
+    let text = |bytes: &[u8]| printable(bytes, usize::MAX);
+    let state = status.outcome.map_or_else(|| word(status.state), word);
+    let facts = [
+        ("state", state),
+        ("position", status.position.to_string()),
+        ("attempt", status.attempt.to_string()),
+        ("published", rfc3339(status.published_at_ms)),
+        ("finished", status.finished_at_ms.map(rfc3339).unwrap_or_default()),
+        ("until", status.due_at_ms.map(rfc3339).unwrap_or_default()),
+        ("consumer", text(status.consumer.as_bytes())),
+        ("progress", text(&status.progress)),
+        ("result", text(&status.result)),
+    ];
+    let facts = facts.into_iter().filter(|(_, value)| !value.is_empty());
+    let failures = status.failures.iter().map(|it| {
+        format!(
+            "attempt {} failed at {}: {}",
+            it.attempt,
+            rfc3339(it.failed_at_ms),
+            text(it.reason.as_bytes())
+        )
+    });
+    let stack = status.stack.lines().map(|line| format!("  {}", text(line.as_bytes())));
+    facts.map(|(name, value)| format!("{name:<10} {value}")).chain(failures).chain(stack).collect()
+}

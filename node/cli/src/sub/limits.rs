@@ -1,0 +1,120 @@
+//! Command-line options for a subscription's rate and concurrency limits and its status retention.
+
+use std::time::Duration;
+
+use quorate_client::{Client, SubscriptionOptions};
+use serde_json::{Map, Value};
+
+use crate::Failure;
+use crate::units::{duration, ms};
+
+#[derive(clap::Args, Default, PartialEq)]
+pub(crate) struct LimitFlags {
+    /// Keep the status and result of each finished message with an id for this long; 0: keep none
+    /// [default: 0].
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    keep_status: Option<Duration>,
+    /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d; 0: no limit [default: 0].
+    #[arg(long, value_name = "N[/PERIOD]", value_parser = rate)]
+    rate: Option<(u32, Duration)>,
+    /// Deliveries that --rate allows at once after an idle time [default: those of 100ms, at least 1].
+    #[arg(long, value_name = "N")]
+    burst: Option<u32>,
+    /// Maximum in-flight messages across all consumers; 0: no limit [default: 0].
+    #[arg(long, value_name = "N")]
+    max_concurrency: Option<u32>,
+    /// Apply --rate and --max-concurrency to each value of this header, such as a tenant; empty: to the whole
+    /// subscription.
+    #[arg(long, value_name = "HEADER")]
+    limit_per: Option<String>,
+}
+
+fn rate(text: &str) -> Result<(u32, Duration), String> {
+    let (count, period) = text.split_once('/').unwrap_or((text, "1s"));
+    let period =
+        duration(period).or_else(|_| duration(&format!("1{period}"))).ok().filter(|it| !it.is_zero());
+    match (count.parse(), period) {
+        (Ok(0), _) => Ok((0, Duration::ZERO)),
+        (Ok(count), Some(period)) => Ok((count, period)),
+        _ => {
+            Err(format!("a rate is a number with an optional period, such as 50 or 100/1m; {text:?} is not"))
+        }
+    }
+}
+
+impl LimitFlags {
+    pub(crate) fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// Refuses what a new subscription cannot have, so that it is not created without its limits.
+    pub(crate) fn check(&self, is_total: bool) -> Result<(), Failure> {
+        let has_rate = self.rate.is_some_and(|(rate, _)| rate > 0);
+        let problem = match self.limit_per.as_deref().unwrap_or_default() {
+            _ if !has_rate && self.burst.unwrap_or(0) > 0 => "--burst requires --rate",
+            "" => return Ok(()),
+            _ if is_total => "--limit-per cannot be combined with --order total",
+            _ if !has_rate && self.max_concurrency.unwrap_or(0) == 0 => {
+                "--limit-per requires --rate or --max-concurrency"
+            }
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(problem, "correct the options"))
+    }
+
+    /// Changes the options that were named, and keeps the others. Returns whether that made a difference.
+    pub(crate) async fn apply(&self, client: &Client, queue: &str, name: &str) -> Result<bool, Failure> {
+        if !self.is_given() {
+            return Ok(false);
+        }
+        let subs = client.subscriptions(queue);
+        let before = subs.options().await?.remove(name).unwrap_or_default();
+        let mut options = before.clone();
+        if let Some((rate, period)) = self.rate {
+            options = options.rate(rate, period).burst(0);
+        }
+        options.keep_status = self.keep_status.unwrap_or(options.keep_status);
+        options.burst = self.burst.unwrap_or(options.burst);
+        options.max_concurrency = self.max_concurrency.unwrap_or(options.max_concurrency);
+        if options.rate == 0 && options.max_concurrency == 0 {
+            options.limit_per.clear();
+        }
+        options.limit_per = self.limit_per.clone().unwrap_or(options.limit_per);
+        let set = subs.set_options(name, &options).await;
+        set.map_err(|error| {
+            Failure::from(error).about(&format!("the limits of {queue}/{name} were not set"))
+        })?;
+        Ok(subs.options().await?.remove(name) != Some(before))
+    }
+}
+
+/// The options that are set, by their names in JSON.
+pub(crate) async fn shown(client: &Client, queue: &str, name: &str) -> Result<Map<String, Value>, Failure> {
+    let SubscriptionOptions { keep_status, rate, rate_period, burst, max_concurrency, limit_per, .. } =
+        client.subscriptions(queue).options().await?.remove(name).unwrap_or_default();
+    let all: [(&str, Value); 6] = [
+        ("keep_status_ms", ms(keep_status).into()),
+        ("rate", rate.into()),
+        ("rate_period_ms", ms(rate_period).into()),
+        ("burst", burst.into()),
+        ("max_concurrency", max_concurrency.into()),
+        ("limit_per", limit_per.into()),
+    ];
+    let set = all.into_iter().filter(|(_, value)| *value != 0 && *value != "");
+    Ok(set.map(|(name, value)| (name.into(), value)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_is_per_second_unless_it_names_a_period() {
+        let per = |count, seconds| Ok((count, Duration::from_secs(seconds)));
+        assert_eq!(
+            ["50", "100/m", "3/10s", "0/1h"].map(rate),
+            [per(50, 1), per(100, 60), per(3, 10), per(0, 0)]
+        );
+        assert!(["", "1.5", "5/0", "5/week s"].map(rate).iter().all(Result::is_err));
+    }
+}

@@ -1,0 +1,112 @@
+//! Statuses, results and cancellation by id in the reference model.
+
+use bytes::Bytes;
+use quorate_machine::command::{Cancel, Outcome as To, SettleRange};
+use quorate_machine::effect::Effect;
+use quorate_machine::read::{Finished, Peeked, State, Status};
+use quorate_machine::reply::Refusal;
+use quorate_machine::tables::EventKind;
+
+use crate::naive::{At, Naive, Queue, Row, Sub};
+use crate::view;
+
+/// A finished message.
+#[derive(Clone, Debug)]
+pub struct Record {
+    /// As it was when it left.
+    pub row: Row,
+    /// How it left.
+    pub outcome: EventKind,
+    /// Set at the end of its entry.
+    pub at_ms: Option<u64>,
+    /// For how long it is kept.
+    pub keep_ms: u64,
+    /// What came with the acknowledgement.
+    pub result: Bytes,
+}
+
+impl Sub {
+    fn tracks(&self, position: u64) -> bool {
+        self.options.keep_status_ms > 0 && !self.row(position).id.is_empty()
+    }
+
+    pub(crate) fn note_outcome(&mut self, position: u64, outcome: EventKind) {
+        use EventKind::{Acknowledged, Cancelled, Discarded, Dropped, Expired};
+        if matches!(outcome, Acknowledged | Cancelled | Discarded | Dropped | Expired)
+            && self.tracks(position)
+        {
+            let (row, keep_ms) = (self.row(position).clone(), self.options.keep_status_ms);
+            self.statuses
+                .insert(row.id.clone(), Record { row, outcome, at_ms: None, keep_ms, result: Bytes::new() });
+        }
+    }
+
+    /// Call after the range was carried out.
+    pub(crate) fn report(&mut self, range: &SettleRange, value: &Bytes) {
+        let position = range.first_position;
+        if !self.tracks(position) {
+            return;
+        }
+        let id = self.row(position).id.clone();
+        match range.outcome() {
+            To::Ack => self.statuses.get_mut(&id).expect("it has just left").result = value.clone(),
+            _ => self.row_mut(position).progress = value.clone(),
+        }
+    }
+}
+
+impl Naive {
+    /// At the end of an entry: dates the new records, and forgets the expired ones.
+    pub(crate) fn date_statuses(&mut self) {
+        let now_ms = self.now_ms;
+        for sub in self.queues.values_mut().flat_map(|queue| queue.subs.values_mut()) {
+            sub.statuses.retain(|_, one| *one.at_ms.get_or_insert(now_ms) + one.keep_ms > now_ms);
+        }
+    }
+
+    /// The status of the latest message with an id.
+    pub fn status(&self, (queue, sub): (&Queue, &Sub), id: &str) -> Option<Status> {
+        let latest = sub.rows.iter().rfind(|row| row.id == id).filter(|row| row.at != At::Done);
+        if let Some(row) = latest {
+            let message = Peeked { message: Bytes::new(), ..view::peeked(self, queue, sub, row) };
+            return Some(Status { message, progress: row.progress.clone(), finished: None });
+        }
+        let Record { row, outcome, at_ms, result, .. } = sub.statuses.get(id)?.clone();
+        let done = view::peeked(self, queue, sub, &Row { at: At::Done, ..row.clone() });
+        let message = Peeked { state: State::Done, message: Bytes::new(), ..done };
+        Some(Status {
+            message,
+            progress: row.progress,
+            finished: Some(Finished { outcome, at_ms: at_ms?, result }),
+        })
+    }
+
+    pub(crate) fn cancel_in_any_state(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
+        let (queue, mut effects) = (self.queue(namespace, &one.queue)?, Vec::new());
+        let position = match one.id.as_str() {
+            "" => one.position,
+            id => queue.find_id(id).ok_or_else(|| Refusal::UnknownId(id.into()))?,
+        };
+        let at = |sub: &Sub| sub.find(position).map_or(At::Done, |row| row.at);
+        if queue.subs.values().any(|sub| at(sub) == At::Unseen) {
+            let what = "a subscription that has not scanned the message yet";
+            return Err(Refusal::InUse { name: one.queue.clone(), what });
+        }
+        if queue.subs.values().all(|sub| at(sub) == At::Done) {
+            return Err(Refusal::UnknownMessage(position));
+        }
+        for sub in queue.subs.values_mut().filter(|sub| at(sub) != At::Done) {
+            match at(sub) {
+                At::Leased { consumer, .. } => {
+                    effects.push(Effect::Revoked { consumer, lease: sub.lease(position) })
+                }
+                At::Parked { .. } => drop(sub.parked_keys.remove(&sub.row(position).key.clone())),
+                _ => {}
+            }
+            sub.trace(position, EventKind::Cancelled, "");
+            sub.row_mut(position).at = At::Done;
+        }
+        self.effects.extend(effects);
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Sorts waiting dead letters into classes, so that those which cannot be routed hold up only their like.
+//!
+//! A class is a hash of the routing keys and of the headers that bindings look at. A new binding can name
+//! another header. The source queue then appends that name to its list, and each class splits into finer ones
+//! as its outbox is retried. Until then later dead letters wait in the coarser class, which keeps the order.
+
+use std::collections::BTreeSet;
+
+use twox_hash::XxHash3_64;
+
+use super::matching::Headers;
+use crate::limits::CLASS_HEADERS_MAX;
+use crate::message::Message;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::key;
+use crate::tables::row::{Class, Unsent};
+use crate::tx::Tx;
+
+/// The classes of a message by each prefix of `names`, coarsest first.
+fn classes(message: &Message, names: &[String]) -> Vec<Class> {
+    let (keys, mut hash) = (message.routing_keys(), 0);
+    for key in &keys {
+        hash = XxHash3_64::oneshot_with_seed(hash, key.as_bytes());
+    }
+    let class = |hash| Class { hash, routing_key: Some(keys[0].to_string()) };
+    let mut all = vec![class(hash)];
+    let headers = if names.is_empty() { Headers::default() } else { Headers::of(message, true) };
+    for name in names {
+        let values = headers.values(name);
+        hash = XxHash3_64::oneshot_with_seed(!hash, &[u8::from(values.is_some())]);
+        for value in values.into_iter().flatten() {
+            hash = XxHash3_64::oneshot_with_seed(hash, value);
+        }
+        all.push(class(hash));
+    }
+    all
+}
+
+/// The class of a message by its routing keys alone.
+pub(crate) fn by_keys(message: &Message) -> Class {
+    classes(message, &[]).swap_remove(0)
+}
+
+/// The class, finer than that of `of`, in which earlier dead letters like this one wait.
+pub(crate) fn waiting<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    message: &Message,
+) -> Result<Option<Class>, StoreError> {
+    let mut all = match tx.find_queue(of.source())? {
+        Some(queue) if queue.outboxes > 0 && of.staged == 0 => classes(message, &queue.class_headers),
+        Some(queue) if queue.outboxes > 0 => vec![by_keys(message)],
+        _ => return Ok(None),
+    };
+    let finer = all.iter().position(|class| of.class.as_ref() == Some(class)).map_or(0, |own| own + 1);
+    for class in all.split_off(finer) {
+        if tx.rows.get(&key::outbox_of_class(of, Some(&class)))?.is_some() {
+            return Ok(Some(class));
+        }
+    }
+    Ok(None)
+}
+
+/// The class for a dead letter that has to wait. `named`: the headers that bindings on its way look at.
+pub(crate) fn finest<S: Store>(
+    tx: &mut Tx<'_, S>,
+    of: &Unsent,
+    message: &Message,
+    named: BTreeSet<String>,
+) -> Result<Option<Class>, StoreError> {
+    let Some(queue) = tx.find_queue(of.source())? else { return Ok(None) };
+    for name in named {
+        if queue.class_headers.len() < CLASS_HEADERS_MAX && !queue.class_headers.contains(&name) {
+            queue.class_headers.push(name);
+        }
+    }
+    Ok(classes(message, &queue.class_headers).pop())
+}

@@ -1,0 +1,90 @@
+//! Cancels a message in every subscription that has not finished with it.
+
+use super::reschedule::delayed;
+use crate::command::Cancel;
+use crate::effect::Effect;
+use crate::error::Stop;
+use crate::reply::Refusal;
+use crate::store::{Store, StoreError};
+use crate::subs::complete::{Why, let_go};
+use crate::subs::runs::{self, Run, State};
+use crate::subs::scan::end_tail;
+use crate::subs::{lanes, trace};
+use crate::tables::{EventKind, LaneId, QueueId, SubId};
+use crate::tx::Tx;
+use crate::{ids, lookup};
+
+/// A part of a transaction.
+pub(super) fn cancel<S: Store>(tx: &mut Tx<'_, S>, namespace: &str, command: &Cancel) -> Result<(), Stop> {
+    let (queue, named) =
+        (lookup::queue(&tx.rows, namespace, &command.queue)?, (command.position, &*command.id));
+    let found = match command.in_any_state {
+        true => unfinished(tx, queue, (&command.queue, named)),
+        false => delayed(tx, queue, named),
+    };
+    match found {
+        Ok((position, all)) => Ok(all.iter().try_for_each(|(sub, run)| take_out(tx, *sub, run, position))?),
+        Err(Stop::Refused(refusal)) if command.if_delayed && !matches!(refusal, Refusal::InUse { .. }) => {
+            Ok(())
+        }
+        Err(stop) => Err(stop),
+    }
+}
+
+/// The position of a message that is named by its position or by its id.
+pub(super) fn position_of<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    named: (u64, &str),
+) -> Result<u64, Stop> {
+    let position = match named {
+        (0, id) if !id.is_empty() => {
+            ids::position_of(tx, queue, id)?.ok_or_else(|| Refusal::UnknownId(id.into()))?
+        }
+        (position, _) => position,
+    };
+    let row = tx.queue(queue)?;
+    let is_skipped = row.skipped.iter().any(|one| (one.from..one.to).contains(&position));
+    if is_skipped || !(1..row.next_position).contains(&position) {
+        return Err(Refusal::UnknownMessage(position).into());
+    }
+    Ok(position)
+}
+
+fn unfinished<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    (name, named): (&str, (u64, &str)),
+) -> Result<(u64, Vec<(SubId, Run)>), Stop> {
+    let (position, mut found) = (position_of(tx, queue, named)?, Vec::new());
+    for sub in tx.queue(queue)?.subs.clone() {
+        let id = SubId { queue, sub };
+        if position >= tx.sub(id)?.seen_end(u64::MAX) {
+            let what = "a subscription that has not scanned the message yet";
+            return Err(Refusal::InUse { name: name.into(), what }.into());
+        }
+        end_tail(tx, id, position + 1)?;
+        found.extend(runs::at(&tx.rows, id, position)?.map(|run| (id, run)));
+    }
+    if found.is_empty() { Err(Refusal::UnknownMessage(position).into()) } else { Ok((position, found)) }
+}
+
+/// Whoever holds the message is told, and what was parked with it goes on.
+pub(super) fn take_out<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+    position: u64,
+) -> Result<(), StoreError> {
+    let part = run.part(position, position + 1);
+    tx.effects.extend(part.lease(sub).map(|(consumer, lease)| Effect::Revoked { consumer, lease }));
+    let may_park_key = matches!(run.state, State::Parked | State::Blocked) && tx.sub(sub)?.is_keyed();
+    let lane = if may_park_key { lanes::lane_at(&tx.rows, sub.queue, position)? } else { 0 };
+    tx.touch(sub);
+    trace::note(tx, sub, &part, EventKind::Cancelled, "")?;
+    let_go(tx, sub, run, (position, position + 1), Why::Cancelled)?;
+    if lane != 0 {
+        lanes::unpark(tx, LaneId { sub, lane })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! Reads the status of a message by its id, in a number of rows that does not depend on the queue's length.
+
+use bytes::Bytes;
+
+use super::error::ReadError;
+use super::peek::{self, Peeked, State};
+use super::rows::find;
+use crate::command::SubOptions;
+use crate::store::Read;
+use crate::tables::hash::id_of;
+use crate::tables::{EventKind, Failures, SubId, key, row, time};
+
+/// The latest message with an id, in one subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// Its state and failures, without its bytes.
+    pub message: Peeked,
+    /// What a consumer reported last.
+    pub progress: Bytes,
+    /// Set if its state is [`State::Done`].
+    pub finished: Option<Finished>,
+}
+
+/// How a message left its subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finished {
+    /// Acknowledged, cancelled, expired, discarded or dropped.
+    pub outcome: EventKind,
+    /// When, by replicated time.
+    pub at_ms: u64,
+    /// What came with the acknowledgement.
+    pub result: Bytes,
+}
+
+/// The options of a subscription, with the defaults filled in. Refused if there is no such subscription.
+pub fn sub_options(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    sub: &str,
+) -> Result<SubOptions, ReadError> {
+    let (id, ..) = find(store, namespace, queue, sub)?;
+    Ok(row::get(store, &key::sub_options(id))?.unwrap_or_default())
+}
+
+/// `None` if no unfinished message has the id, and no status is kept for it. Refused if there is no such
+/// subscription.
+pub fn status(
+    store: &impl Read,
+    namespace: &str,
+    (queue, sub): (&str, &str),
+    id: &str,
+) -> Result<Option<Status>, ReadError> {
+    let (at, _, sub) = find(store, namespace, queue, sub)?;
+    let latest = row::get_u64(store, &key::message_id(at.queue, id_of(id)))?;
+    if let Some(position) = latest
+        && let Some(message) = peek::unfinished(store, (at, &sub), position)?
+    {
+        let said: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
+        return Ok(Some(Status { message, progress: said.progress, finished: None }));
+    }
+    let kept: Option<row::Status> = row::get(store, &key::status(SubId { sub: sub.seat, ..at }, id_of(id)))?;
+    let now_ms = time::now_ms(store)?;
+    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(|kept| {
+        let (outcome, row::Status { position, attempt, published_at_ms, failures, .. }) =
+            (kept.outcome(), kept.clone());
+        let message = Peeked {
+            position,
+            state: State::Done,
+            with_key: false,
+            attempt,
+            published_at_ms,
+            token: 0,
+            consumer: String::new(),
+            due_at_ms: 0,
+            failures,
+            message: Bytes::new(),
+        };
+        let finished = Some(Finished { outcome, at_ms: kept.finished_at_ms, result: kept.result });
+        Status { message, progress: kept.progress, finished }
+    }))
+}

@@ -1,0 +1,137 @@
+//! Keeps the outcome of each message with an id for a while, in subscriptions that ask for it.
+//!
+//! An unfinished message needs no row here: its id leads to its position, and that to its run.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+
+use super::runs::{self, Run};
+use crate::effect::Effect;
+use crate::error::Stop;
+use crate::quotas;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::key::Due;
+use crate::tables::row::{self, Status};
+use crate::tables::{EventKind, Failures, Key, SubId, chunk, key};
+use crate::tx::Tx;
+
+/// What a row and its timer take besides the value, roughly.
+pub(crate) const OVERHEAD_BYTES: u64 = 80;
+
+/// Position, id and time of publication of the messages in `from..to` whose status is kept.
+pub(crate) fn tracked<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    (mut from, to): (u64, u64),
+) -> Result<Vec<(u64, u128, u64)>, StoreError> {
+    let mut found = Vec::new();
+    while from < to && tx.sub(sub)?.keep_status_ms != 0 {
+        let chunk = chunk::holding(&tx.rows, sub.queue, from)?;
+        found
+            .extend(chunk.ids_within(from, to).map(|(position, id)| (position, id, chunk.published_at_ms())));
+        from = chunk.end();
+    }
+    Ok(found)
+}
+
+/// Records how the messages of a run leave. Their failures are still stored.
+pub(super) fn finish<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+    outcome: EventKind,
+) -> Result<(), StoreError> {
+    for (position, id, published_at_ms) in tracked(tx, sub, (run.first, run.end()))? {
+        let said = if run.noted { row::get(&tx.rows, &key::failures(sub, position))? } else { None };
+        let Failures { failures, progress } = said.unwrap_or_default();
+        let outcome = if planted(Bug::CancelledShownAsDone) { EventKind::Acknowledged } else { outcome };
+        let status = Status {
+            position,
+            outcome: outcome.into(),
+            attempt: run.attempt,
+            published_at_ms,
+            finished_at_ms: tx.now_ms,
+            expires_ms: tx.now_ms.saturating_add(tx.sub(sub)?.keep_status_ms),
+            failures,
+            progress,
+            result: Bytes::new(),
+        };
+        let place = place(tx, sub, id)?;
+        put(tx, &place, &status)?;
+        tx.effects.push(Effect::StatusChanged { id: id as u64 });
+    }
+    Ok(())
+}
+
+/// Wakes those who wait for these messages.
+pub(super) fn changed<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
+    let ids = tracked(tx, sub, (run.first, run.end()))?;
+    tx.effects.extend(ids.into_iter().map(|(_, id, _)| Effect::StatusChanged { id: id as u64 }));
+    Ok(())
+}
+
+/// Adds the result to the status of a message that was just acknowledged.
+pub(crate) fn set_result<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    id: u128,
+    result: &Bytes,
+) -> Result<(), Stop> {
+    quotas::check_bytes(tx.namespace(sub.queue.namespace)?, result.len() as u64)?;
+    let place = place(tx, sub, id)?;
+    let status = row::get(&tx.rows, &place)?.unwrap_or_default();
+    Ok(put(tx, &place, &Status { result: result.clone(), ..status })?)
+}
+
+/// Replaces the progress of a leased message.
+pub(crate) fn set_progress<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+    progress: &Bytes,
+) -> Result<(), StoreError> {
+    let run = runs::at(&tx.rows, sub, position)?
+        .ok_or_else(|| StoreError(format!("{sub:?} has no delivery state for message {position}")))?;
+    let part = runs::carve(tx, sub, &run, position, position + 1)?;
+    runs::write(tx, sub, &Run { noted: true, ..part })?;
+    let said = row::get(&tx.rows, &key::failures(sub, position))?.unwrap_or_default();
+    tx.put_message(&key::failures(sub, position), &Failures { progress: progress.clone(), ..said })?;
+    changed(tx, sub, &part)
+}
+
+fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key, StoreError> {
+    Ok(key::status(SubId { sub: tx.sub(sub)?.seat, ..sub }, id))
+}
+
+fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(), StoreError> {
+    remove(tx, place)?;
+    let value: Bytes = status.encode_to_vec().into();
+    count(tx, place, &value, u64::saturating_add)?;
+    tx.rows.insert(&key::deadline_of_row(status.expires_ms, Due::Status, place), Bytes::new())?;
+    tx.rows.insert(place, value)
+}
+
+/// Deletes a status and its timer, if it exists.
+pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), StoreError> {
+    let Some(value) = tx.rows.get(place)? else { return Ok(()) };
+    let Status { expires_ms, .. } = row::decode(place, value.clone())?;
+    count(tx, place, &value, u64::saturating_sub)?;
+    tx.rows.remove(&key::deadline_of_row(expires_ms, Due::Status, place), &[])?;
+    tx.rows.remove(place, &value)
+}
+
+/// The statuses of a deleted queue count no more.
+fn count<S: Store>(
+    tx: &mut Tx<'_, S>,
+    place: &Key,
+    value: &[u8],
+    by: fn(u64, u64) -> u64,
+) -> Result<(), StoreError> {
+    let (id, bytes) = (key::leading_sub(place)?.queue, value.len() as u64 + OVERHEAD_BYTES);
+    let Some(queue) = tx.find_queue(id)? else { return Ok(()) };
+    queue.status_bytes = by(queue.status_bytes, bytes);
+    let counts = tx.namespace(id.namespace)?;
+    counts.status_bytes = by(counts.status_bytes, bytes);
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! Leases the messages of a subscription that has rate or concurrency limits.
+//!
+//! One message at a time goes to the next consumer: the first in the order of delivery whose tenant is within
+//! its limits. A ready message of a tenant that is not gets *throttled*: it stays ready, but in the tenant's
+//! own index, so that nobody reads it again. A key has one lease at a time, and a suspect message holds up
+//! the others until a consumer is idle.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::assign::{Allowance, IDLE_LOOKED_FOR, lease, next_waiting, of_highest_priority};
+use super::limits;
+use super::runs::{self, Run, State};
+use crate::command::SubOptions;
+use crate::message::Message;
+use crate::store::{Read, Store, StoreError};
+use crate::tables::chunk::{self, Chunk};
+use crate::tables::row::{self, Sub};
+use crate::tables::{SubId, Table, key};
+use crate::tx::Tx;
+use crate::work::{WHOLE_SUBSCRIPTION, number_of_tenant};
+
+/// Returns whether it stopped because the entry has no more room.
+pub(super) fn deal<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    tail: u64,
+    room: &mut Allowance,
+) -> Result<bool, StoreError> {
+    let mut tenants = Tenants::of(&tx.rows, id)?;
+    loop {
+        let sub = *tx.sub(id)?;
+        let is_whole = tenants.header.is_empty();
+        if sub.waiting == 0
+            || is_whole && limits::reached(&tx.rows, (id, &sub), WHOLE_SUBSCRIPTION)?.is_some()
+        {
+            return Ok(false);
+        }
+        let Some(run) = next(&tx.rows, (id, &sub), tail)? else { return Ok(false) };
+        if !room.is_left(tx) {
+            return Ok(true);
+        }
+        let tenant = if run.tenant == 0 { tenants.at(&tx.rows, run.first)? } else { run.tenant };
+        if !is_whole && limits::reached(&tx.rows, (id, &sub), tenant)?.is_some() {
+            let (mut end, most) = (run.first + 1, run.end().min(run.first + room.count(tx, 1)));
+            while end < most && room.is_left(tx) && tenants.at(&tx.rows, end)? == tenant {
+                tx.rows.work(1);
+                end += 1;
+            }
+            let part = take(tx, id, &run, end)?;
+            runs::place(tx, id, Run { tenant, ..part })?;
+            room.none_yet = false;
+        } else {
+            let Some(consumer) = taker(tx, (id, &sub), &run)? else { return Ok(false) };
+            let part = take(tx, id, &run, run.first + 1)?;
+            limits::spend(tx, id, tenant)?;
+            lease(tx, id, consumer, Run { tenant: if is_whole { 0 } else { tenant }, ..part }, room)?;
+            tx.sub(id)?.last_served = consumer;
+        }
+        limits::refresh(tx)?;
+    }
+}
+
+/// After the limits have changed, returns the throttled runs to the others. True if some are left.
+pub(super) fn reset<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    room: &mut Allowance,
+) -> Result<bool, StoreError> {
+    let all = key::of_sub(Table::Throttled, id);
+    while tx.sub(id)?.is_rethrottling && room.is_left(tx) {
+        let first = tx.rows.first(&all, &all.end())?.map_or(Ok(0), |(row, _)| key::last_u64(&row))?;
+        let run = stored(&tx.rows, id, first)?;
+        let part = runs::take(tx, id, &run, run.first, run.end())?;
+        runs::place(tx, id, part)?;
+        limits::refresh(tx)?;
+        room.none_yet = false;
+    }
+    Ok(tx.sub(id)?.is_rethrottling)
+}
+
+/// The first ready run that is not known to be over a limit. That of the tail has no row.
+pub(crate) fn next(rows: &impl Read, (id, sub): (SubId, &Sub), tail: u64) -> Result<Option<Run>, StoreError> {
+    let first_in = |table| {
+        let all = key::of_sub(table, id);
+        Ok::<_, StoreError>(rows.first(&all, &all.end())?.map(|(row, _)| row))
+    };
+    let unthrottled = if sub.throttled > 0 { first_in(Table::Unthrottled)? } else { None };
+    let both = first_in(Table::ReadyRun)?.into_iter().chain(unthrottled);
+    match both.min_by(|one, other| key::turn_of(one).cmp(key::turn_of(other))) {
+        // In order `total`, it may be retrying or blocked.
+        Some(row) => {
+            Ok(Some(stored(rows, id, key::last_u64(&row)?)?).filter(|run| run.state == State::Ready))
+        }
+        None => Ok((sub.cursor < tail).then(|| Run::fresh(sub.cursor, tail - sub.cursor, State::Ready))),
+    }
+}
+
+fn stored(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> {
+    runs::get(rows, id, first)?
+        .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
+}
+
+/// Takes the front of what [`next`] returned.
+fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<Run, StoreError> {
+    if run.first < tx.sub(id)?.cursor {
+        return runs::take(tx, id, run, run.first, end);
+    }
+    tx.sub(id)?.cursor = end;
+    Ok(run.part(run.first, end))
+}
+
+/// The consumer whose turn it is, if it can have this message.
+fn taker<S: Store>(
+    tx: &mut Tx<'_, S>,
+    (id, sub): (SubId, &Sub),
+    run: &Run,
+) -> Result<Option<u64>, StoreError> {
+    let turn = (sub.last_served, None);
+    let candidates = if sub.is_total() {
+        let attached = key::of_sub(Table::SubConsumer, SubId { sub: sub.seat, ..id });
+        Vec::from_iter(
+            tx.rows.first(&attached, &attached.end())?.map(|(row, _)| key::last_u64(&row)).transpose()?,
+        )
+    } else if sub.ranked && !run.goes_alone() {
+        of_highest_priority(tx, id, turn)?
+    } else {
+        next_waiting(&tx.rows, id, turn, if run.goes_alone() { IDLE_LOOKED_FOR } else { 1 })?
+    };
+    for consumer in candidates {
+        let row = tx.consumer(consumer)?;
+        if row.sub_id() == id && row.free() > 0 && (!run.goes_alone() || row.outstanding == 0) {
+            return Ok(Some(consumer));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the tenants of messages.
+pub(crate) struct Tenants {
+    id: SubId,
+    /// Empty if the limits apply to the whole subscription.
+    pub(crate) header: String,
+    /// Consecutive messages mostly share a body.
+    last: Option<(Chunk, Bytes)>,
+}
+
+impl Tenants {
+    pub(crate) fn of(rows: &impl Read, id: SubId) -> Result<Self, StoreError> {
+        let options: SubOptions = row::get(rows, &key::sub_options(id))?.unwrap_or_default();
+        Ok(Self { id, header: options.limit_per, last: None })
+    }
+
+    fn at(&mut self, rows: &impl Read, position: u64) -> Result<u64, StoreError> {
+        if self.header.is_empty() {
+            return Ok(WHOLE_SUBSCRIPTION);
+        }
+        let value = self.value_at(rows, position)?;
+        Ok(number_of_tenant(&self.header, &value))
+    }
+
+    /// Messages without the header share the empty value.
+    pub(crate) fn value_at(&mut self, rows: &impl Read, position: u64) -> Result<Bytes, StoreError> {
+        let (chunk, body) = match self.last.take() {
+            Some((chunk, body)) if (chunk.first..chunk.end()).contains(&position) => (chunk, body),
+            _ => {
+                let chunk = chunk::holding(rows, self.id.queue, position)?;
+                let body = chunk::body(rows, self.id.queue, &chunk)?;
+                (chunk, body)
+            }
+        };
+        let message = Message::decode(chunk.message(&body, position)?).unwrap_or_default();
+        self.last = Some((chunk, body));
+        Ok(message.values(&self.header).next().cloned().unwrap_or_default())
+    }
+}

@@ -1,0 +1,36 @@
+//! Row keys for the options of a subscription, and for the tenants, buckets and statuses that they bring.
+
+use super::{Due, Key, SubId, Table};
+use crate::store::StoreError;
+
+pub(crate) fn sub_options(id: SubId) -> Key {
+    Key::table(Table::SubOptions).sub(id)
+}
+
+pub(crate) fn tenant(id: SubId, tenant: u64) -> Key {
+    Key::table(Table::Tenant).sub(id).u64(tenant)
+}
+
+pub(crate) fn bucket(seat: SubId, tenant: u64) -> Key {
+    Key::table(Table::Bucket).sub(seat).u64(tenant)
+}
+
+pub(crate) fn status(seat: SubId, id: u128) -> Key {
+    Key::table(Table::Status).sub(seat).u128(id)
+}
+
+/// The subscription or seat that such a key begins with.
+pub(crate) fn leading_sub(key: &[u8]) -> Result<SubId, StoreError> {
+    const BYTES: usize = 1 + 4 + 8 + 4;
+    super::Fields::of(key.get(..BYTES).unwrap_or_default()).sub()
+}
+
+/// The timer of a status or a bucket.
+pub(crate) fn deadline_of_row(time_ms: u64, due: Due, row: &[u8]) -> Key {
+    Key::table(Table::Deadline).u64(time_ms).u8(due as u8).raw(row)
+}
+
+/// The key of the row that such a timer is about.
+pub(crate) fn row_of_deadline(timer: &[u8]) -> Result<Key, StoreError> {
+    Key::read(timer.get(10..).unwrap_or_default())
+}

@@ -1,0 +1,43 @@
+//! Row types for the rate and concurrency limits of a subscription.
+
+use bytes::Bytes;
+
+/// The limits in the form in which deliveries need them. A zero means none.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Limits {
+    /// The time that one delivery takes from the rate limit, in nanoseconds.
+    #[prost(uint64, tag = "1")]
+    pub interval_ns: u64,
+    #[prost(uint32, tag = "2")]
+    pub burst: u32,
+    #[prost(uint32, tag = "3")]
+    pub concurrency: u32,
+}
+
+/// See [`super::Table::Tenant`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Tenant {
+    #[prost(uint64, tag = "1")]
+    pub leased: u64,
+    #[prost(uint64, tag = "2")]
+    pub throttled: u64,
+    /// The end of its key in [`super::Table::Unthrottled`]; empty if it has none.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: Bytes,
+}
+
+/// A token bucket, kept as the time at which it is full again. See [`super::Table::Bucket`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Bucket {
+    #[prost(uint64, tag = "1")]
+    pub full_at_ns: u64,
+    /// Only its timer ends this, so that deliveries do not depend on which entry looks first.
+    #[prost(bool, tag = "2")]
+    pub is_empty: bool,
+    /// The time of its row in [`super::Table::Deadline`].
+    #[prost(uint64, tag = "3")]
+    pub due_ms: u64,
+    /// It counts as full if the subscription's limits have another revision by now.
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+}

@@ -1,0 +1,117 @@
+//! Tests of the rate and concurrency limits of a subscription.
+
+use prost::Message as _;
+use quorate_machine::command::{Op, Order, Outcome, Publish, SetSubOptions, SubOptions};
+use quorate_machine::message::{Header, Message, attributes};
+use quorate_machine::read::{self, Obstacle};
+use quorate_machine::reply::Refusal;
+use quorate_machine::store::Read as _;
+use quorate_machine::tables::Table;
+
+use crate::common::{World, positions};
+
+pub fn set_options(queue: &str, options: SubOptions) -> Op {
+    Op::SetSubOptions(SetSubOptions { queue: queue.into(), options, ..SetSubOptions::default() })
+}
+
+pub fn publish(queue: &str, messages: impl IntoIterator<Item = Message>) -> Op {
+    let all = Vec::from_iter(messages);
+    let attributes = all.iter().map(attributes).fold(0, |all, one| all | one);
+    let (lengths, messages) = Publish::pack(&Vec::from_iter(all.iter().map(|one| one.encode_to_vec())));
+    Op::Publish(Publish { queue: queue.into(), lengths, messages, attributes, ..Publish::default() })
+}
+
+pub fn of_tenant(tenant: char) -> Message {
+    let headers = vec![Header { name: "tenant".into(), value: tenant.to_string().into() }];
+    Message { headers, ..Message::default() }
+}
+
+/// The queue has one message for each letter, whose tenant that is.
+fn limited(options: SubOptions, tenants: &str) -> World {
+    let mut world = World::with_queue(Order::None);
+    world.one(set_options("jobs", options)).expect("they are valid");
+    world.one(publish("jobs", tenants.chars().map(of_tenant))).expect("it has room");
+    world
+}
+
+fn per_tenant(options: SubOptions) -> SubOptions {
+    SubOptions { limit_per: "tenant".into(), ..options }
+}
+
+fn obstacles(world: &World) -> Vec<Obstacle> {
+    read::explain(&world.store, "default", "jobs", "").expect("it exists").0
+}
+
+#[test]
+fn rate_limit_allows_its_burst_and_then_one_delivery_per_interval() {
+    let mut world = limited(SubOptions { rate: 10, burst: 3, ..SubOptions::default() }, "aaaaaa");
+    world.attach(1, 9);
+    assert_eq!(positions(&world.got()), [1, 2, 3]);
+    world.attach(2, 9);
+    assert_eq!(world.got(), [], "the limit covers all consumers");
+    let until_ms = world.clock_ms + 100;
+    let limit = Obstacle::RateLimit { header: String::new(), tenant: "".into(), until_ms, messages: 3 };
+    assert!(obstacles(&world).contains(&limit), "{:?}", obstacles(&world));
+    for (wait_ms, expected) in [(99, &[][..]), (1, &[4]), (50, &[]), (50, &[5])] {
+        world.after(wait_ms).tick();
+        assert_eq!(positions(&world.got()), expected);
+    }
+}
+
+#[test]
+fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
+    let mut world = limited(per_tenant(SubOptions { max_concurrency: 1, ..SubOptions::default() }), "aaabac");
+    world.attach(1, 9);
+    let mut held = world.got();
+    assert_eq!(positions(&held), [1, 4, 6]);
+    let limit =
+        Obstacle::ConcurrencyLimit { header: "tenant".into(), tenant: "a".into(), limit: 1, messages: 3 };
+    assert!(obstacles(&world).contains(&limit), "{:?}", obstacles(&world));
+    for next in [2, 3, 5] {
+        world.settle_one(held[0], Outcome::Ack);
+        held = world.got();
+        assert_eq!(positions(&held), [next]);
+    }
+}
+
+#[test]
+fn backlog_of_a_limited_tenant_is_read_only_once() {
+    let rows_of_next = |backlog: usize| {
+        let options = per_tenant(SubOptions { max_concurrency: 1, ..SubOptions::default() });
+        let mut world = limited(options, &"a".repeat(backlog));
+        world.attach(1, 9);
+        while world.is_due() {
+            world.tick();
+        }
+        world.one(publish("jobs", [of_tenant('b')])).expect("it has room");
+        assert_eq!(positions(&world.got()), [backlog as u64 + 1]);
+        world.rows()
+    };
+    assert_eq!(rows_of_next(10), rows_of_next(1000));
+}
+
+#[test]
+fn removing_the_limits_releases_the_messages_in_order_and_leaves_no_rows() {
+    let mut world = limited(per_tenant(SubOptions { rate: 1, ..SubOptions::default() }), "abab");
+    world.attach(1, 9);
+    let mut held = world.got();
+    world.one(set_options("jobs", SubOptions::default())).expect("they are valid");
+    assert_eq!(positions(&world.got()), [3, 4]);
+    held.extend(world.got());
+    held.into_iter().for_each(|one| world.settle_one(one, Outcome::Ack));
+    world.after(1000).tick();
+    for table in [Table::SubOptions, Table::Bucket, Table::Tenant, Table::Throttled, Table::Unthrottled] {
+        assert_eq!(
+            world.store.first(&[table as u8], &[table as u8 + 1]).expect("memory works"),
+            None,
+            "{table:?}"
+        );
+    }
+}
+
+#[test]
+fn limit_per_tenant_is_refused_with_total_order() {
+    let options = per_tenant(SubOptions { rate: 1, ..SubOptions::default() });
+    let refused = World::with_queue(Order::Total).one(set_options("jobs", options));
+    assert!(matches!(refused, Err(Refusal::Invalid { field: "limit_per", .. })), "{refused:?}");
+}

@@ -1,0 +1,134 @@
+//! Tests of the status, progress and result of a message with an id, and of its cancellation.
+
+use std::cell::Cell;
+
+use quorate_machine::command::{
+    Cancel, CreateQueue, Op, Order, Outcome, Pause, Report, SettleLease, SettleRange, SubOptions, Transact,
+};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, State, Status};
+use quorate_machine::tables::EventKind;
+use quorate_terms::failure;
+
+use crate::batched_rows::Counting;
+use crate::common::{BACKOFF_MS, Got, World, attach, range};
+use crate::limits::{of_tenant, publish, set_options};
+
+const KEEP_MS: u64 = 60_000;
+
+fn with_id(id: impl ToString) -> Message {
+    Message { id: id.to_string(), ..of_tenant('a') }
+}
+
+fn keeping() -> World {
+    let mut world = World::with_queue(Order::None);
+    world
+        .one(set_options("jobs", SubOptions { keep_status_ms: KEEP_MS, ..SubOptions::default() }))
+        .expect("valid");
+    world
+}
+
+fn status(world: &World, id: &str) -> Option<Status> {
+    read::status(&world.store, "default", ("jobs", ""), id).expect("the queue exists")
+}
+
+fn settle(queue: &str, range: SettleRange, report: Option<&'static str>) -> Transact {
+    let settle = vec![SettleLease { queue: queue.into(), subscription: String::new(), range }];
+    let reports = Vec::from_iter(report.map(|value| Report { nth: 0, value: value.into() }));
+    Transact { settle, reports, ..Transact::default() }
+}
+
+fn cancel(queue: &str, id: &str) -> Op {
+    let cancel = vec![Cancel { queue: queue.into(), id: id.into(), in_any_state: true, ..Cancel::default() }];
+    Op::Transact(Transact { cancel, ..Transact::default() })
+}
+
+/// For the golden files: leaves a row in each table of limits and statuses. Positions and tokens start at
+/// `first`.
+pub fn everything_new(first: u64) -> Vec<Op> {
+    let options = SubOptions {
+        keep_status_ms: KEEP_MS,
+        rate: 5,
+        rate_period_ms: 2000,
+        burst: 3,
+        max_concurrency: 2,
+        limit_per: "tenant".into(),
+    };
+    let first = Got { consumer: 0, position: first, token: first, attempt: 1 };
+    vec![
+        Op::CreateQueue(CreateQueue { name: "limited".into(), ..CreateQueue::default() }),
+        set_options("limited", options),
+        publish("limited", (1..=5).map(with_id)),
+        cancel("limited", "5"),
+        attach("limited", 51, 9),
+        Op::Pause(Pause { queue: "limited".into(), paused: true, ..Pause::default() }),
+        Op::Transact(settle("limited", range(first, 1, Outcome::Ack), Some("paid"))),
+    ]
+}
+
+#[test]
+fn status_follows_a_message_to_its_result_and_then_expires() {
+    let mut world = keeping();
+    assert_eq!(status(&world, "1042"), None);
+    world.one(publish("jobs", [with_id(1042)])).expect("it has room");
+    assert_eq!(status(&world, "1042").map(|found| found.message.state), Some(State::Ready));
+    world.attach(1, 1);
+    let failed = SettleRange { reason: 1, ..range(world.got()[0], 1, Outcome::Retry) };
+    let reasons = vec![failure::join("Timeout: bank", "at charge")];
+    world.one(Op::Transact(Transact { reasons, ..settle("jobs", failed, None) })).expect("it is held");
+    world.after(BACKOFF_MS).tick();
+    let held = world.got()[0];
+    world
+        .one(Op::Transact(settle("jobs", range(held, 1, Outcome::Extend), Some("half"))))
+        .expect("it is held");
+    let running = status(&world, "1042").expect("it is known");
+    assert_eq!((running.message.state, &running.progress[..]), (State::Leased, &b"half"[..]));
+    world.one(Op::Transact(settle("jobs", range(held, 1, Outcome::Ack), Some("paid")))).expect("it is held");
+    world.after(KEEP_MS - 1).tick();
+    let Status { message, finished, .. } = status(&world, "1042").expect("it is kept");
+    assert_eq!((message.attempt, &*message.failures[0].reason), (2, "Timeout: bank"));
+    assert_eq!(message.failures[0].stack, "at charge");
+    assert_eq!(finished.map(|it| (it.outcome, it.result)), Some((EventKind::Acknowledged, "paid".into())));
+    world.after(1).tick();
+    assert_eq!(status(&world, "1042"), None);
+}
+
+#[test]
+fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
+    let mut world = keeping();
+    world.one(publish("jobs", [with_id(1)])).expect("it has room");
+    world.attach(1, 1);
+    let held = world.got()[0];
+    world.one(cancel("jobs", "1")).expect("it is unfinished");
+    assert_eq!(world.lost(), [held]);
+    assert!(world.one(Op::Transact(settle("jobs", range(held, 1, Outcome::Ack), Some("paid")))).is_err());
+    let finished = status(&world, "1").and_then(|found| found.finished).expect("it is kept");
+    assert_eq!((finished.outcome, finished.result.len()), (EventKind::Cancelled, 0));
+    assert!(world.one(cancel("jobs", "1")).is_err(), "it has finished");
+}
+
+/// Rows read for the status of a finished, a leased and a ready message.
+fn rows_of_lookups(messages: u64) -> Vec<u64> {
+    let mut world = World { unchecked: true, ..keeping() };
+    for first in (0..messages).step_by(1000) {
+        world.one(publish("jobs", (first..messages.min(first + 1000)).map(with_id))).expect("it has room");
+    }
+    world.attach(1, 1);
+    world.settle_one(world.got()[0], Outcome::Ack);
+    Vec::from_iter([0, 1, messages - 1].map(|id| {
+        let counting = Counting(&mut world.store, Cell::new(0));
+        assert!(matches!(read::status(&counting, "default", ("jobs", ""), &id.to_string()), Ok(Some(_))));
+        counting.1.get()
+    }))
+}
+
+#[test]
+fn status_lookup_reads_as_many_rows_among_thousands_of_messages_as_among_ten() {
+    assert_eq!(rows_of_lookups(20_000), rows_of_lookups(10));
+}
+
+#[test]
+#[ignore = "full tier: slow"]
+fn status_lookup_reads_as_many_rows_among_a_million_messages_as_among_ten() {
+    assert_eq!(rows_of_lookups(1_000_000), rows_of_lookups(10));
+}

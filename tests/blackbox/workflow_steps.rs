@@ -1,0 +1,180 @@
+//! Tests what workers do with conflicts, backpressure and forgotten transactions, and their results, fan-ins
+//! and events.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use quorate_client::{
+    Client, Error, Finish, Job, Message, MessageState, MessageStatus, Outcome, QueueSettings, Start,
+    SubscriptionOptions, SubscriptionSettings,
+};
+
+use crate::harness::{Cluster, runtime, s, until};
+
+/// `jobs` parks a message at its first failure and keeps statuses, and `next` holds one message.
+fn with_queues(test: impl AsyncFnOnce(&Cluster, Client)) {
+    let cluster = Cluster::start(1, &[]);
+    let client = cluster.client(s(30));
+    runtime().block_on(async {
+        let once = SubscriptionSettings { max_attempts: Some(1), ..SubscriptionSettings::default() };
+        client.queues().create("jobs", once).await.expect("a queue");
+        let options = SubscriptionOptions::default().keep_status(s(600));
+        client.subscriptions("jobs").set_options("default", &options).await.expect("valid options");
+        let small = QueueSettings { max_length: Some(1), ..QueueSettings::default() };
+        client.queues().create("next", small).await.expect("a queue");
+        test(&cluster, client).await;
+    });
+}
+
+/// Each number is its own id.
+async fn publish(client: &Client, numbers: impl IntoIterator<Item = u32>) {
+    let jobs = client.queue::<u32>("jobs");
+    let add =
+        |all: quorate_client::Transaction, n: u32| all.publish(&jobs, Message::new(n).id(n.to_string()));
+    numbers.into_iter().fold(client.transaction(), add).commit().await.expect("receipts");
+}
+
+async fn outcome(client: &Client, id: u32) -> MessageStatus {
+    client.queue::<u32>("jobs").wait(&id.to_string(), s(60)).await.expect("an answer").expect("a known id")
+}
+
+#[test]
+fn conflict_that_repeats_unchanged_fails_but_contention_does_not() {
+    with_queues(async |_, client| {
+        client.transaction().put("paid", "yes").put_json("count", &0).commit().await.expect("keys");
+        publish(&client, 0..40).await;
+        let worker = client.queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
+            let seen = job.client().kv().get("count").await?.expect("it exists");
+            let step = job.transaction().put_json("count", &(seen.json::<u32>()? + 1));
+            Ok::<_, Error>(if job.value == 0 {
+                step.require_absent("paid")
+            } else {
+                step.require_unchanged("count", Some(&seen))
+            })
+        });
+        let reason = outcome(&client, 0).await.failures.remove(0).reason;
+        assert!(reason.starts_with("Conflict: the key \"paid\" has version"), "{reason}");
+        for id in 1..40 {
+            assert_eq!(outcome(&client, id).await.outcome, Some(Finish::Acknowledged));
+        }
+        worker.stop().await.expect("an orderly end");
+    });
+}
+
+#[test]
+fn backpressure_repeats_the_commit_but_not_the_handler() {
+    with_queues(async |_, client| {
+        publish(&client, 0..5).await;
+        let (runs, next) = (Arc::new(AtomicU32::new(0)), client.queue::<u32>("next"));
+        let (counted, mut consumer) = (runs.clone(), next.consumer().attach().await.expect("a consumer"));
+        let worker = client.queue::<u32>("jobs").worker().start(move |job: Job<u32>| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            std::future::ready(job.transaction().publish(&next, job.value))
+        });
+        for _ in 0..5 {
+            let delivery = tokio::time::timeout(s(30), consumer.next()).await.expect("none was parked");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            delivery.expect("no end").expect("a delivery").ack().await.expect("it is held");
+        }
+        worker.stop().await.expect("an orderly end");
+        assert_eq!(runs.load(Ordering::SeqCst), 5);
+    });
+}
+
+#[test]
+fn dropped_transaction_fails_the_message_unless_it_was_abandoned() {
+    with_queues(async |_, client| {
+        publish(&client, 0..2).await;
+        let worker = client.queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
+            let step = job.transaction().put("k", "v");
+            if job.value == 1 {
+                step.abandon();
+            }
+        });
+        assert!(outcome(&client, 0).await.failures[0].reason.contains("did not return, commit or abandon"));
+        assert_eq!(outcome(&client, 1).await.outcome, Some(Finish::Acknowledged));
+        worker.stop().await.expect("an orderly end");
+    });
+}
+
+#[test]
+fn caller_gets_the_result_or_the_stack_trace_and_can_cancel_a_running_handler() {
+    with_queues(async |cluster, client| {
+        publish(&client, 0..3).await;
+        let jobs = client.queue::<u32>("jobs");
+        let worker = jobs.worker().start(async |job: Job<u32>| {
+            job.progress(&"begun").await?;
+            Ok::<quorate_client::Handled, Error>(match job.value {
+                0 => job.result(&[1, 2]).into(),
+                1 => Outcome::park("no address").with_stack("at ship").into(),
+                _ => std::future::pending().await,
+            })
+        });
+        let done = outcome(&client, 0).await;
+        assert_eq!(
+            (done.result_json().expect("JSON"), &done.progress[..]),
+            (Some([1, 2]), &b"\"begun\""[..])
+        );
+        let parked = outcome(&client, 1).await;
+        assert_eq!((parked.state, &*parked.stack), (MessageState::Parked, "at ship"));
+        until("the third to run", s(10), || (cluster.stat("jobs", "leased") == 1).then_some(()));
+        assert!(jobs.cancel("2").await.expect("an answer") && !jobs.cancel("2").await.expect("an answer"));
+        assert_eq!(outcome(&client, 2).await.outcome, Some(Finish::Cancelled));
+        tokio::time::timeout(s(10), worker.stop()).await.expect("its handler was cancelled").expect("an end");
+    });
+}
+
+#[test]
+fn fan_in_publishes_once_although_children_race_and_repeat() {
+    with_queues(async |_, client| {
+        publish(&client, 0..60).await;
+        let next = client.queue::<u32>("next");
+        let worker = client.queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
+            job.transaction().fan_in("album", (job.value % 50, 50), &job.client().queue::<u32>("next"), 7)
+        });
+        for id in 0..60 {
+            assert_eq!(outcome(&client, id).await.outcome, Some(Finish::Acknowledged));
+        }
+        worker.stop().await.expect("an orderly end");
+        assert_eq!(client.queues().stat("next", "").await.expect("it exists").last_position, 1);
+        for wrong in [(0, 49), (50, 50)] {
+            let refused = client.transaction().fan_in("album", wrong, &next, 7).commit().await;
+            assert!(matches!(refused, Err(Error::Config(_))), "{refused:?}");
+        }
+    });
+}
+
+#[test]
+fn waiter_gets_one_message_with_the_event_or_after_the_timeout() {
+    with_queues(async |_, client| {
+        let jobs = client.queue::<u32>("jobs");
+        let wait =
+            async |name, timeout| client.transaction().wait_for_event(name, timeout, &jobs, 0).commit().await;
+        let signal = async |name: &str| {
+            drop(client.transaction().signal(name, &name).commit().await.expect("a commit"))
+        };
+        let mut consumer = jobs.consumer().attach().await.expect("a consumer");
+        let mut event = async || {
+            let delivery = consumer.next().await.expect("no end").expect("a delivery");
+            let event = delivery.event::<String>().expect("JSON");
+            delivery.ack().await.expect("it is held");
+            event
+        };
+        signal("early").await;
+        wait("early", s(3600)).await.expect("a commit");
+        assert_eq!(event().await.as_deref(), Some("early"));
+        wait("timely", s(3600)).await.expect("a commit");
+        signal("timely").await;
+        signal("timely").await;
+        assert_eq!(event().await.as_deref(), Some("timely"));
+        wait("late", Duration::from_millis(1)).await.expect("a commit");
+        assert_eq!(event().await, None);
+        signal("late").await;
+        assert!(matches!(wait("late", s(1)).await, Err(Error::Config(_))));
+        assert!(
+            client.queues().read("jobs", Start::Earliest, 0, false).next().await.is_none(),
+            "nothing is left"
+        );
+    });
+}
