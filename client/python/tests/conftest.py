@@ -3,6 +3,7 @@ import inspect
 import os
 import signal
 from contextlib import contextmanager
+from functools import cached_property
 
 import pytest
 from support import PATIENCE, ROOT
@@ -44,7 +45,18 @@ def queue(client):
     return queue
 
 
+@pytest.fixture
+def tracked(client):
+    queue = client.queue("tracked")
+    queue.create(max_attempts=1, keep_status=3600, lease=3600)
+    return queue
+
+
 class Pausable(Cluster):
+    @cached_property
+    def http(self):
+        return self._process.stdout.readline().split()[-1]
+
     @contextmanager
     def paused(self):
         self._process.send_signal(signal.SIGSTOP)

@@ -1,6 +1,6 @@
 import pytest
 
-from quorate import Client, errors
+from quorate import Client, aio, errors
 
 
 def test_a_queue_from_creation_to_deletion(client, quorate_cluster):
@@ -22,6 +22,29 @@ def test_a_queue_from_creation_to_deletion(client, quorate_cluster):
         queue.consumer()
 
 
+@pytest.mark.parametrize("subscription", [None, "audit"])
+def test_create_refuses_other_limits_and_names_them(client, subscription):
+    target, exists = client.queue("q"), errors.QueueExistsError
+    if subscription:
+        target.create()
+        target, exists = target.subscription(subscription), errors.SubscriptionExistsError
+    first = {"keep_status": 60, "rate": 5, "rate_period": 2, "burst": 3, "max_concurrency": 4}
+    first["limit_per"] = "tenant"
+    assert target.create(**first)
+    for name, value in first.items():
+        with pytest.raises(exists, match=rf"\({name}\)"):
+            target.create(**{**first, name: value * 2})
+    with pytest.raises(exists, match=r"\(keep_status, rate\)"):
+        target.create(**{**first, "keep_status": 1, "rate": 1})
+    assert not target.create(**first)
+    target.update(rate=6)
+    assert not target.create(**{**first, "rate": 6, "burst": 1})  # a new rate gets its default burst
+
+
+def test_create_can_be_repeated_with_the_default_period_and_burst(client):
+    assert [client.queue("q").create(rate=100) for _ in range(2)] == [True, False]
+
+
 def test_a_subscription_filters_pauses_and_replays(client):
     queue = client.queue("q")
     queue.create(retain={"until_done": True, "age": 3600})
@@ -40,6 +63,43 @@ def test_a_subscription_filters_pauses_and_replays(client):
         assert next(consumer).value == "early"
     audit.delete()
     assert queue.list_subscriptions() == ["default"]
+
+
+def test_an_update_changes_only_what_is_given(client):
+    queue, kept = client.queue("q"), {"max_attempts": 3, "max_bytes": 9999}
+    queue.create(max_length=1, ttl=60, lease=5, backoff=(1, 2), **kept)
+    queue.update(max_length=2, lease=6, ttl=None, backoff=None)
+    assert not queue.create(max_length=2, lease=6, **kept)
+    (audit := queue.subscription("audit")).create(filter={"headers": {"to": b"\xff"}})
+    audit.update(max_attempts=2)
+    assert not audit.create(filter={"headers": {"to": b"\xff"}}, max_attempts=2)
+    with pytest.raises(errors.ConfigError, match="max_atempts"):
+        queue.update(max_atempts=None)
+    with pytest.raises(errors.UnknownSubscriptionError):
+        queue.subscription("other").update(lease=1)
+    with pytest.raises(errors.UnknownQueueError):
+        client.queue("other").update()
+
+
+async def test_an_update_turns_statuses_on(settings, queue):
+    async with aio.Client(**settings) as client:
+        await client.queue("q").update(keep_status=60)
+        await client.queue("q").subscription().update(lease=60)
+    queue.publish(1, id="a")
+    next(queue.consumer()).ack()
+    assert queue.status("a").outcome == "acknowledged"
+
+
+def test_the_environment_names_the_namespace_only_with_its_endpoint(settings, queue, monkeypatch):
+    monkeypatch.setenv("QUORATE_ENDPOINT", settings["endpoints"][0])
+    monkeypatch.setenv("QUORATE_NAMESPACE", settings["namespace"])
+    for arguments, is_used in [
+        ({}, True),
+        ({"namespace": "default"}, False),
+        ({"endpoints": settings["endpoints"]}, False),
+    ]:
+        with Client(**arguments) as client:
+            assert ("q" in client.list_queues()) == is_used
 
 
 def test_a_bad_option_is_named(client, settings):

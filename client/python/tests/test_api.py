@@ -85,6 +85,12 @@ def test_every_reason_has_a_class():
 
 @pytest.mark.parametrize(("reason", "kind"), [("NEW", errors.QuorateError), ("TIMEOUT", errors.TimeoutError)])
 def test_an_error_keeps_its_class_and_fields_across_processes(reason, kind):
-    fields = {"reason": reason, "action": "wait", "retryable": True, "details": {"limit": "1"}}
+    fields = {
+        "reason": reason,
+        "action": "wait",
+        "retryable": True,
+        "backpressure": False,
+        "details": {"limit": "1"},
+    }
     error = pickle.loads(pickle.dumps(errors._from_wire({**fields, "message": "no", "cause": None})))
     assert (type(error), str(error), vars(error)) == (kind, "no", fields)

@@ -4,11 +4,12 @@ import asyncio
 import pickle
 import sys
 from contextlib import contextmanager, suppress
+from unittest.mock import Mock
 
 import pytest
 from support import until
 
-from quorate import Park, Retry, Snooze, _run, aio, errors
+from quorate import Park, Retry, Snooze, aio, errors
 from quorate._failure import describe
 
 
@@ -19,11 +20,8 @@ def once(client):
     return queue
 
 
-@pytest.fixture
-def reasons(monkeypatch):
-    found = []
-    monkeypatch.setattr(_run, "describe", lambda error: found.append(describe(error)) or found[-1])
-    return found
+def reasons(queue):
+    return [message.reason for message in queue.subscription().parked()]
 
 
 def handle_one(queue, worker):
@@ -33,9 +31,18 @@ def handle_one(queue, worker):
     return "acknowledged" if queue.stats().acknowledged else "parked"
 
 
-@pytest.mark.parametrize("result", [{"sent": True}, False, OSError()])
+@pytest.mark.parametrize("result", [{"sent": True}, False, Mock()])
 def test_any_other_result_acknowledges(once, result):
     assert handle_one(once, once.worker()(lambda job: result)) == "acknowledged"
+
+
+@pytest.mark.parametrize(
+    ("result", "reason"),
+    [(OSError("down"), "OSError: down"), (Park, "returned Park"), (print, "returned print")],
+)
+def test_a_returned_error_or_function_fails_the_message(once, result, reason):
+    assert handle_one(once, once.worker()(lambda job: result)) == "parked"
+    assert reason in reasons(once)[0]
 
 
 def test_a_returned_coroutine_is_awaited(once):
@@ -71,14 +78,14 @@ def test_an_outcome_works_as_an_exception():
         (lambda job, steps: job.transaction() and steps, True, "acknowledged"),
     ],
 )
-def test_an_unused_transaction_fails_the_message(client, once, reasons, use, stored, expected):
+def test_an_unused_transaction_fails_the_message(client, once, use, stored, expected):
     worker = once.worker()(lambda job: use(job, job.transaction().put("k", 1)))
     assert (handle_one(once, worker), bool(client.kv.get("k"))) == (expected, stored)
-    assert ["forgotten `return`" in reason for reason in reasons] == [True] * (expected == "parked")
+    assert ["forgotten `return`" in reason for reason in reasons(once)] == [True] * (expected == "parked")
 
 
 @pytest.mark.parametrize("in_a_task", [False, True])
-def test_exit_in_an_async_handler_fails_the_message(once, reasons, in_a_task):
+def test_exit_in_an_async_handler_fails_the_message(once, in_a_task):
     async def leave(job):
         sys.exit(2)
 
@@ -86,7 +93,7 @@ def test_exit_in_an_async_handler_fails_the_message(once, reasons, in_a_task):
         await asyncio.gather(leave(job))
 
     assert handle_one(once, once.worker()(gather if in_a_task else leave)) == "parked"
-    assert reasons == ["SystemExit: 2"]
+    assert reasons(once) == ["SystemExit: 2"]
 
 
 async def test_exit_in_a_handler_leaves_the_program_s_loop_running(settings, once):
@@ -98,11 +105,11 @@ async def test_exit_in_a_handler_leaves_the_program_s_loop_running(settings, onc
         await asyncio.to_thread(until, lambda: once.stats().parked)
 
 
-def test_equal_defects_have_one_reason(client, once, reasons):
+def test_equal_defects_have_one_reason(client, once):
     once.publish_many(["seven"] * 3)
     with client.queue("once", int).worker()(print):
         until(lambda: once.stats().parked == 3)
-    assert set(reasons) == {"DecodeError: the message cannot be decoded: Expected `int`, got `str`"}
+    assert set(reasons(once)) == {"DecodeError: the message cannot be decoded: Expected `int`, got `str`"}
 
 
 def test_a_reason_is_one_line_with_its_causes():

@@ -1,5 +1,6 @@
 """A value comes back equal, or the write is refused."""
 
+import itertools
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, Field, SecretStr, field_validator
 from support import PATIENCE
 
-from quorate import _codec, errors
+from quorate import Job, Status, _codec, errors
 
 generated = settings(max_examples=40, deadline=None, database=None, derandomize=True)
 
@@ -128,7 +129,75 @@ def test_generated_values_come_back_equal_or_are_refused(kind):
 
 
 @pytest.fixture
-def paths(client):
+def workflow_paths(client, tracked):
+    """Each writes a value, and returns what is read."""
+    (steps := client.queue("steps")).create()
+    consumer, names, work = steps.consumer(), map(str, itertools.count()), {}
+
+    def handled(write, read):
+        def path(kind, value):
+            work[name := next(names)] = lambda job: write(job, value)
+            tracked.publish(0, id=name)
+            status = tracked.wait(name)
+            if any("EncodeError" in it.reason for it in status.failures) or not read(status, Any):
+                raise errors.EncodeError  # a returned value is refused with a warning
+            return read(status, kind)
+
+        return path
+
+    def receive():
+        (delivery := consumer.receive(PATIENCE)).ack_nowait()
+        return delivery
+
+    def fan_in(kind, value):
+        client.transaction().fan_in(next(names), 0, 1, client.queue("steps", kind), value).commit()
+        return _codec.json_codec(kind).decode(receive().body)
+
+    def waiter(kind, value):
+        client.transaction().wait_for_event(
+            name := next(names), 60, client.queue("steps", kind), value
+        ).commit()
+        client.transaction().signal(name).commit()
+        return _codec.json_codec(kind).decode(receive().body)
+
+    def event(kind, value):
+        client.transaction().signal(name := next(names), value).commit()
+        client.transaction().wait_for_event(name, 60, steps, 0).commit()
+        return receive().event_as(kind)
+
+    def schedule(kind, value):
+        client.schedules.put("s", "0 0 29 2 *", client.queue("never", kind), value)
+        return _codec.json_codec(kind).decode(client.schedules.list()[0].body)
+
+    with tracked.worker()(lambda job: work[job.id](job)):
+        yield [
+            handled(lambda job, value: value, Status.result_as),
+            handled(Job.result, Status.result_as),
+            handled(Job.progress, Status.progress_as),
+            fan_in,
+            waiter,
+            event,
+            schedule,
+        ]
+
+
+def test_generated_values_pass_through_workflows(workflow_paths):
+    accepted = set()
+
+    @settings(generated, max_examples=25)
+    @given(st.one_of([VALUES[kind] for kind in (Box, Line, Row, Invoice, Payment)]))
+    def check(value):
+        for path in workflow_paths:
+            with suppress(errors.EncodeError):
+                assert path(type(value), value) == value
+                accepted.add(path)
+
+    check()
+    assert accepted == set(workflow_paths)
+
+
+@pytest.fixture
+def paths(client, workflow_paths):
     """Each writes a value, and returns what is read."""
     client.queue("q").create(routes=["all"])
     client.queue("calls").create()
@@ -168,6 +237,7 @@ def paths(client):
 
     with ThreadPoolExecutor() as pool:
         yield [
+            *workflow_paths,
             via(lambda queue, value: queue.publish(value)),
             via(many),
             via(lambda queue, value: producer.send(value)),

@@ -3,12 +3,15 @@
 from . import aio, errors, options
 from ._codec import Codec
 from ._message import Message, Park, Retry, Snooze
-from ._results import Committed, Entry, Receipt, Redriven, Stats
+from ._reading import Parked, Stored
+from ._results import Committed, Discarded, Entry, Receipt, Redriven, Schedule, Stats
+from ._status import Failure, Status
 from ._sync.client import KV, Client
 from ._sync.consumer import Batch, Consumer, Delivery
 from ._sync.producer import Pending, Producer
 from ._sync.queue import Queue, Subscription
-from ._sync.worker import Job, Transaction, Worker
+from ._sync.schedules import Schedules
+from ._sync.worker import Job, Jobs, Transaction, Worker
 from .errors import QuorateError
 
 __all__ = [
@@ -19,10 +22,14 @@ __all__ = [
     "Committed",
     "Consumer",
     "Delivery",
+    "Discarded",
     "Entry",
+    "Failure",
     "Job",
+    "Jobs",
     "Message",
     "Park",
+    "Parked",
     "Pending",
     "Producer",
     "Queue",
@@ -30,8 +37,12 @@ __all__ = [
     "Receipt",
     "Redriven",
     "Retry",
+    "Schedule",
+    "Schedules",
     "Snooze",
     "Stats",
+    "Status",
+    "Stored",
     "Subscription",
     "Transaction",
     "Worker",

@@ -72,6 +72,12 @@ def encode(codec: Codec[T], value: T) -> bytes:
     return bytes(body)
 
 
+def json_text(value: object, what: str, bytes_max: int) -> str:
+    if len(body := encode(ANY, value)) > bytes_max:
+        raise EncodeError(f"{what} is longer than {bytes_max} bytes")
+    return body.decode()
+
+
 def decode(codec: Codec[T], body: bytes, what: str, content_type: str = "") -> T:
     try:
         if content_type and codec.content_type not in ("", content_type):

@@ -1,10 +1,13 @@
-"""Describes a failure to the server, which groups messages by that text."""
+"""Describes a failure to the server, which groups messages by its reason."""
 
+import traceback
 from itertools import pairwise
 
 from .errors import QuorateError
 
 CAUSES_MAX = 8
+STACK_BYTES_MAX = 4096
+PART_BYTES_MAX = 768
 
 
 def describe(error: BaseException) -> str:
@@ -19,6 +22,21 @@ def describe(error: BaseException) -> str:
         if not (isinstance(outer, QuorateError) and _text(cause) in _text(outer)):  # ours quote their cause
             lines.append(_line(cause))
     return "; caused by ".join(lines).encode(errors="replace").decode()
+
+
+def stack(error: BaseException) -> str:
+    """The usual traceback. To fit, each exception in it loses its outer frames first."""
+    for frames in (32, 16, 8, 4, 2, 1):
+        parts = [part.encode(errors="replace") for part in traceback.format_exception(error, limit=-frames)]
+        if len(whole := b"".join(parts)) > STACK_BYTES_MAX:
+            whole = b"".join(map(_shortened, parts))
+        if len(whole) <= STACK_BYTES_MAX:
+            break
+    return whole[-STACK_BYTES_MAX:].decode(errors="ignore")
+
+
+def _shortened(part: bytes) -> bytes:
+    return part if len(part) <= PART_BYTES_MAX else part[:PART_BYTES_MAX] + b"...\n"
 
 
 def _cause(error: BaseException) -> BaseException | None:

@@ -4,9 +4,9 @@ import inspect
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeAlias, get_args
+from typing import Any, TypeAlias, TypeVar, get_args, get_origin, overload
 
-from ._codec import ANY, Codec, T, codec_for
+from ._codec import ANY, Codec, T, codec_for, json_text
 from ._message import Received
 from ._tracing import NO_SPAN
 from ._transaction import BaseTransaction
@@ -14,22 +14,38 @@ from ._wire import seconds
 from .errors import ConfigError
 from .options import Duration
 
-# Any value acknowledges the message, unless it is an outcome or a transaction.
+# Most values acknowledge the message; `_verdict` has the rules.
 Handled: TypeAlias = object
+
+PROGRESS_BYTES_MAX = 1024
+
+
+class Call:
+    """One call of a handler, with one job or a batch."""
+
+    __slots__ = ("cancelled", "is_batch", "jobs", "number", "queue", "span", "transactions")
+
+    def __init__(self, number: int, queue: str, is_batch: bool) -> None:
+        self.number, self.queue, self.is_batch = number, queue, is_batch
+        self.jobs: list[BaseJob[Any]] = []
+        self.transactions: list[BaseTransaction] = []
+        self.cancelled, self.span = threading.Event(), NO_SPAN
+
+    def __str__(self) -> str:
+        return f"message {self.jobs[0].position} of {self.queue}"
 
 
 class BaseJob(Received[T]):
-    __slots__ = ("_cancelled", "_number", "_span", "_transactions")
+    __slots__ = ("_cancelled", "_number", "_transactions")
 
-    def __init__(self, run: object, codec: Codec[T], row: list[Any], data: bytes, number: int) -> None:
+    def __init__(self, run: object, codec: Codec[T], row: list[Any], data: bytes, call: Call) -> None:
         super().__init__(run, codec, row, data)
-        self._number, self._cancelled = number, threading.Event()
-        self._span = NO_SPAN
-        self._transactions: list[BaseTransaction] = []
+        # Referring to the call would make a cycle, which keeps the body alive.
+        self._number, self._cancelled, self._transactions = call.number, call.cancelled, call.transactions
 
     @property
     def cancelled(self) -> bool:
-        """Whether the lease is lost or the time is up. The handler's result is then ignored."""
+        """Whether the lease is lost, the message cancelled or the time up. The result is then ignored."""
         return self._cancelled.is_set()
 
     def wait_cancelled(self, timeout: Duration | None = None) -> bool:
@@ -39,6 +55,33 @@ class BaseJob(Received[T]):
 
     def _held(self) -> object:
         return {"job": (self._source._id, self._number, self._row[0])}
+
+    async def _progress(self, value: object) -> None:
+        report = json_text(value, "the progress", PROGRESS_BYTES_MAX)
+        await self._source._link.call("progress", (self._source._id, self._number, self._row[0], report))
+
+
+J = TypeVar("J", bound=BaseJob[Any])
+
+
+class BaseJobs(Sequence[J]):
+    def __init__(self, jobs: Sequence[J]) -> None:
+        self._jobs = jobs
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    @overload
+    def __getitem__(self, index: int) -> J: ...
+    @overload
+    def __getitem__(self, index: slice) -> Sequence[J]: ...
+    def __getitem__(self, index: int | slice) -> J | Sequence[J]:
+        return self._jobs[index]
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether one of the jobs is cancelled. The handler's result is then ignored."""
+        return self._jobs[0].cancelled
 
 
 def is_async(function: Any) -> bool:
@@ -95,4 +138,6 @@ def handler_codec(handler: Callable[..., object], codec: Codec[Any]) -> Codec[An
         except (NameError, AttributeError) as error:
             raise ConfigError(f"cannot resolve {hint!r}: {error}; pass the type to client.queue()") from None
     kinds = get_args(hint)
+    if kinds and isinstance(inner := get_origin(kinds[0]) or kinds[0], type) and issubclass(inner, BaseJob):
+        kinds = get_args(kinds[0])  # such as `Sequence[Job[Order]]`
     return codec_for(kinds[0]) if kinds else codec

@@ -9,6 +9,7 @@ from typing import Any, get_args, get_type_hints, is_typeddict
 import msgspec
 
 from ._equal import COLLECTIONS, fields, is_model, require_equal
+from ._numbers import require_exact
 
 BINARY = (bytes, bytearray, memoryview)
 UNSUPPORTED = (TypeError, NameError, AttributeError)
@@ -23,7 +24,11 @@ class Json:
 
     def __init__(self, kind: Any) -> None:
         self._kind = kind
-        self.decode = _decoder(kind)
+        self._parse = _decoder(kind)
+
+    def decode(self, body: bytes) -> Any:
+        require_exact(body, value := self._parse(body))
+        return value
 
     def encode(self, value: Any) -> bytes:
         if isinstance(value, BINARY):
@@ -33,8 +38,8 @@ class Json:
     def _checked(self, value: Any) -> bytes:
         body = _dump(_plain(value)).encode()
         if self._kind is not Any:
-            require_equal(value, self.decode(body), _plain)
-        elif type(value) not in _SCALARS and not (type(value) in (dict, list) and self.decode(body) == value):
+            require_equal(value, self._parse(body), _plain)
+        elif type(value) not in _SCALARS and not (type(value) in (dict, list) and self._parse(body) == value):
             _check_untyped(value)
         return body
 

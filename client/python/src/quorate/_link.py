@@ -27,7 +27,7 @@ log = logging.getLogger("quorate")
 next_id = itertools.count(1).__next__
 
 # Other calls go on when their caller is interrupted, and end within the client's timeout.
-CANCELLABLE = {"consumer.flush", "kv", "request", "worker.wait"}
+CANCELLABLE = {"consumer.flush", "inspect", "kv", "request", "worker.wait"}
 STEPS_PER_TURN = 64
 
 # By process, because a fork may copy a lock that is held.

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, Generic
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from . import _tracing
-from ._codec import Codec, Raw, T, decode, encode
-from ._wire import blob, convert, millis, seconds, text
+from ._codec import Codec, Raw, T, decode, encode, json_codec
+from ._wire import blob, convert, millis, moment, seconds, text
 from .options import Duration, MessageOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+E = TypeVar("E")
+EVENT = "quorate-event"
 
 
 class Message(Generic[T]):
@@ -29,12 +32,12 @@ class Message(Generic[T]):
 
 
 def outgoing(
-    codec: Codec[T], value: T | Message[T], options: Mapping[str, Any], data: bytearray
+    codec: Codec[T], value: T | Message[T], options: Mapping[str, Any], data: bytearray, traced: bool = True
 ) -> dict[str, Any]:
     if isinstance(value, Message):
-        return outgoing(codec, value.value, {**value.options, **options}, data)
+        return outgoing(codec, value.value, {**value.options, **options}, data, traced)
     wire = convert(options, MessageOptions, data) if options else {}
-    if context := _tracing.current_headers():
+    if traced and (context := _tracing.current_headers()):
         headers = wire.setdefault("headers", [])
         if all(name.lower() != _tracing.TRACEPARENT for name, _ in headers):
             headers += [(name, blob(name, value, data)) for name, value in context.items()]
@@ -47,17 +50,15 @@ def outgoing(
 _UNDECODED: Any = object()
 
 
-class Received(Generic[T]):
-    """The fields of a delivery or job. Each is converted only when it is read."""
+class BaseMessage(Generic[T]):
+    """The fields of a message from the server. Each is converted only when it is read."""
 
-    __slots__ = ("_codec", "_data", "_row", "_settled", "_source", "_value")
+    __slots__ = ("_codec", "_data", "_row", "_value")
 
-    def __init__(self, source: Any, codec: Codec[T], row: list[Any], data: bytes) -> None:
-        self._source = source
+    def __init__(self, codec: Codec[T], row: list[Any], data: bytes) -> None:
         self._codec = codec
         self._row = row
         self._data = data
-        self._settled = False
         self._value: T = _UNDECODED
 
     @property
@@ -74,18 +75,8 @@ class Received(Generic[T]):
         return int(self._row[0])
 
     @property
-    def token(self) -> int:
-        """The fencing token: greater than that of every earlier delivery in the subscription."""
-        return int(self._row[1])
-
-    @property
-    def attempt(self) -> int:
-        """Counts from 1."""
-        return int(self._row[2])
-
-    @property
     def published_at(self) -> datetime:
-        return datetime.fromtimestamp(self._row[3] / 1000, timezone.utc)
+        return moment(self._row[3])
 
     @property
     def content_type(self) -> str:
@@ -117,11 +108,53 @@ class Received(Generic[T]):
     def priority(self) -> int:
         return int(self._row[10])
 
+    @property
+    def event(self) -> Any:
+        """The value of the `signal` that a message of `wait_for_event` waited for; `None` after a timeout."""
+        return self.event_as(Any)
+
+    @overload
+    def event_as(self, type: type[E]) -> E | None: ...
+    @overload
+    def event_as(self, type: Any) -> Any: ...
+    def event_as(self, type: Any) -> Any:
+        """Decodes the event as a type."""
+        return None if self.timed_out else decode(json_codec(type), self.headers[EVENT], "the event")
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether a message of `wait_for_event` came without its event."""
+        return EVENT not in self.headers
+
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} position={self.position} attempt={self.attempt}>"
+        return f"<{type(self).__name__} position={self.position}>"
 
     def _bytes(self, blob: str | list[int]) -> bytes:
         return blob.encode() if isinstance(blob, str) else self._data[blob[0] : blob[1]]
+
+
+class Received(BaseMessage[T]):
+    """A delivery or job."""
+
+    __slots__ = ("_settled", "_source")
+
+    def __init__(self, source: Any, codec: Codec[T], row: list[Any], data: bytes) -> None:
+        BaseMessage.__init__(self, codec, row, data)
+        self._source = source
+        self._settled = False
+
+    @property
+    def token(self) -> int:
+        """The fencing token: greater than that of every earlier delivery in the subscription."""
+        return int(self._row[1])
+
+    @property
+    def attempt(self) -> int:
+        """Counts from 1."""
+        return int(self._row[2])
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} position={self.position} attempt={self.attempt}>"
 
     def _held(self) -> object:
         """Names the message in a transaction."""
@@ -129,6 +162,10 @@ class Received(Generic[T]):
 
 
 RELEASE: object = {"release": {}}
+
+
+def _why(reason: str, stack: str) -> dict[str, str]:
+    return {"reason": text("reason", reason), "stack": stack if reason else ""}
 
 
 # Outcomes are returned or raised. They are not frozen, because Python sets attributes of an exception.
@@ -139,8 +176,8 @@ class Retry(Exception):
     after: Duration | None = None
     reason: str = ""
 
-    def _wire(self) -> object:
-        return {"retry": {"after_ms": millis("after", self.after), "reason": text("reason", self.reason)}}
+    def _wire(self, stack: str = "") -> object:
+        return {"retry": {"after_ms": millis("after", self.after), **_why(self.reason, stack)}}
 
 
 @dataclass(unsafe_hash=True)
@@ -149,8 +186,8 @@ class Park(Exception):
 
     reason: str = ""
 
-    def _wire(self) -> object:
-        return {"park": {"reason": text("reason", self.reason)}}
+    def _wire(self, stack: str = "") -> object:
+        return {"park": _why(self.reason, stack)}
 
 
 @dataclass(unsafe_hash=True)
@@ -162,5 +199,8 @@ class Snooze(Exception):
     def __post_init__(self) -> None:
         self.args = (self.after,)  # for pickle
 
-    def _wire(self) -> object:
+    def _wire(self, stack: str = "") -> object:
         return {"release": {"after_ms": seconds("after", self.after) * 1000}}
+
+
+Outcome = Retry | Park | Snooze

@@ -1,6 +1,6 @@
 """What calls return."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, overload
@@ -41,6 +41,34 @@ class Redriven:
 
     messages: int
     continues: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Discarded:
+    """How many parked messages are gone, and whether the server `continues` with more."""
+
+    messages: int
+    continues: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Schedule:
+    """A recurring message."""
+
+    name: str
+    cron: str
+    time_zone: str
+    skip_missed: bool
+    """Whether occurrences during an outage are skipped. Otherwise one message stands for all of them."""
+    queue: str
+    body: bytes
+    key: bytes
+    subject: str
+    headers: Mapping[str, bytes]
+    next_at: datetime | None
+    last_at: datetime | None
+    problem: str | None
+    """Why it cannot publish. Only `list` sets it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

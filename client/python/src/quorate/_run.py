@@ -9,15 +9,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from . import _gevent, _tracing, errors
+from . import _gevent, _tracing, _verdict, errors
 from ._codec import Codec
 from ._failure import describe
-from ._job import BaseJob, is_async
+from ._job import BaseJob, BaseJobs, Call, is_async
 from ._link import Link, LoopLink, Resource, block, log
-from ._message import RELEASE, Park, Retry, Snooze
+from ._message import RELEASE, Park
 from ._resource import HURRY
 from ._threads import Threads
-from ._transaction import BaseTransaction
 from ._wire import dump
 
 # So many cancelled handlers, plus the concurrency, may still be running before the worker fails.
@@ -27,16 +26,7 @@ current: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("quorate_
 # The runs of blocking clients that have not ended.
 threaded: "set[Run]" = set()
 
-FORGOTTEN = (
-    "the handler did not use its transaction; add the forgotten `return`, or call commit() or abandon()"
-)
 NO_LOOP = "async handlers cannot run under gevent; use a plain function"
-
-
-def _is_conflict(error: BaseException) -> bool:
-    if isinstance(error, errors.PreconditionFailedError):
-        return error.unmet is not None and error.unmet.kind == "requirement"
-    return isinstance(error, errors.NoLeaderError)
 
 
 class Run(Resource):
@@ -45,17 +35,18 @@ class Run(Resource):
         link: Link,
         options: dict[str, Any],
         codec: Codec[Any],
-        kind: type[BaseJob[Any]],
+        kinds: tuple[type[BaseJob[Any]], type[BaseJobs[Any]]],
         handler: Callable[[Any], Any],
     ) -> None:
         super().__init__(link)
-        self._queue, self._codec, self._kind, self._handler = options["queue"], codec, kind, handler
+        self._queue, self._codec, self._handler = options["queue"], codec, handler
+        self._job, self._batch = kinds
         self._is_async = is_async(handler)
         is_green = not isinstance(link, LoopLink) and _gevent.watcher() is not None
         if is_green and self._is_async:
             raise errors.ConfigError(NO_LOOP)
-        self._jobs_max = 2 * options["concurrency"] + STUCK_MAX
-        self._jobs: dict[int, BaseJob[Any]] = {}
+        self._calls_max = 2 * options["concurrency"] + STUCK_MAX
+        self._calls: dict[int, Call] = {}
         self._tasks: dict[int, asyncio.Task[Any]] = {}
         self._threads = Threads(f"quorate-{self._queue}")
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -84,9 +75,9 @@ class Run(Resource):
         """Stops without a grace period, and releases the messages."""
         self._is_aborted = True
         self.stop()
-        for job in list(self._jobs.values()):
-            self._cancel(job._number)
-            self._finish(job, {"settle": RELEASE})
+        for call in list(self._calls.values()):
+            self._cancel(call.number)
+            self._finish(call, {"settle": RELEASE})
 
     async def _begin_close(self, cause: BaseException | None) -> None:
         self.stop()
@@ -159,23 +150,26 @@ class Run(Resource):
             log.warning("%s", warning)
         for number in events["cancelled"]:
             self._cancel(number)
-        jobs = {number: self._kind(self, self._codec, row, data, number) for number, row in events["jobs"]}
-        self._jobs.update(jobs)
-        if len(self._jobs) > self._jobs_max:
+        calls: dict[int, Call] = {}
+        for number, row in events["jobs"]:
+            call = calls[number] = calls.get(number) or Call(number, self._queue, "batch" in self.options)
+            call.jobs.append(self._job(self, self._codec, row, data, call))
+        self._calls.update(calls)
+        if len(self._calls) > self._calls_max:
             error = errors.LimitReachedError("too many cancelled handlers have not returned")
             error.action = "make the handler return when job.cancelled is true"
             raise error
         if self._is_aborted:
             self.abort()
-        for job in jobs.values():
+        for call in calls.values():
             if self._is_async:
-                self._handle(job)
+                self._handle(call)
             else:
-                self._threads.submit(partial(contextvars.copy_context().run, self._handle, job))
+                self._threads.submit(partial(contextvars.copy_context().run, self._handle, call))
 
     def _cancel(self, number: int) -> None:
-        if (job := self._jobs.get(number)) and not job.cancelled:
-            job._cancelled.set()
+        if (call := self._calls.get(number)) and not call.cancelled.is_set():
+            call.cancelled.set()
             self._in_loop(lambda: number in self._tasks and self._tasks[number].cancel())
 
     def _in_loop(self, callback: Callable[[], object]) -> None:
@@ -183,32 +177,36 @@ class Run(Resource):
             with suppress(RuntimeError):  # the loop is closed, and has no tasks
                 self._loop.call_soon_threadsafe(callback)
 
-    def _handle(self, job: BaseJob[Any]) -> None:
+    def _handle(self, call: Call) -> None:
         try:
-            _ = job.value
+            for job in call.jobs:
+                _ = job.value
         except errors.DecodeError as error:
-            log.warning("parking message %d of %s: %s", job.position, self._queue, error)
-            return self._conclude(job, Park(describe(error)))
+            if len(call.jobs) > 1:
+                return self._conclude(call, error, raised=True)
+            log.warning("parking %s: %s", call, error)
+            return self._conclude(call, Park(describe(error)))
         try:
-            job._span = _tracing.start_span(self.options, job)
-            with job._span.active():
-                result = None if job.cancelled else self._handler(job)
+            call.span = _tracing.start_span(self.options, call.jobs)
+            with call.span.active():
+                argument = self._batch(call.jobs) if call.is_batch else call.jobs[0]
+                result = None if call.cancelled.is_set() else self._handler(argument)
         except BaseException as error:
-            return self._conclude(job, error, raised=True)
+            return self._conclude(call, error, raised=True)
         if not inspect.isawaitable(result):
-            self._conclude(job, result)
+            self._conclude(call, result)
         elif self._is_async:
-            self._spawn(job, result)
+            self._spawn(call, result)
         elif self._loop:  # such as a lambda around an async function
-            self._in_loop(partial(self._spawn, job, result))
+            self._in_loop(partial(self._spawn, call, result))
         else:
-            self._conclude(job, errors.ConfigError(NO_LOOP), raised=True)
+            self._conclude(call, errors.ConfigError(NO_LOOP), raised=True)
 
-    def _spawn(self, job: BaseJob[Any], work: Any) -> None:
+    def _spawn(self, call: Call, work: Any) -> None:
         async def run() -> tuple[object, bool]:
             result = work
             try:
-                with job._span.active():
+                with call.span.active():
                     while inspect.isawaitable(result):  # a returned call must not be acknowledged unrun
                         result = await result
             except SystemExit as error:  # it would stop the event loop
@@ -216,59 +214,38 @@ class Run(Resource):
             return result, False
 
         def conclude(task: asyncio.Task[tuple[object, bool]]) -> None:
-            del self._tasks[job._number]
+            del self._tasks[call.number]
             if task.cancelled():
                 if inspect.iscoroutine(work):
                     work.close()  # it may never have started
-                self._conclude(job, asyncio.CancelledError(), raised=True)
+                self._conclude(call, asyncio.CancelledError(), raised=True)
             elif (error := task.exception()) is not None:
-                self._conclude(job, error, raised=True)
+                self._conclude(call, error, raised=True)
             else:
-                self._conclude(job, *task.result())
+                self._conclude(call, *task.result())
 
-        task = self._tasks[job._number] = asyncio.create_task(run())
+        task = self._tasks[call.number] = asyncio.create_task(run())
         task.add_done_callback(conclude)
-        if job.cancelled:
+        if call.cancelled.is_set():
             task.cancel()
 
-    def _conclude(self, job: BaseJob[Any], result: object, raised: bool = False) -> None:
-        """Settles a job with what its handler returned or raised."""
-        self._jobs.pop(job._number, None)
+    def _conclude(self, call: Call, result: object, raised: bool = False) -> None:
+        """Settles the jobs with what their handler returned or raised."""
+        self._calls.pop(call.number, None)
         try:
-            if job.cancelled:
+            if call.cancelled.is_set():
                 return
-            if isinstance(result, Retry | Park | Snooze):
-                self._finish(job, {"settle": result._wire()})
-            elif raised and isinstance(result, BaseException):
-                self._fail(job, result)
+            if raised and isinstance(result, BaseException):
+                self._finish(call, *_verdict.of_raised(call, result))
             else:
-                self._acknowledge(job, result)
+                self._finish(call, *_verdict.of_returned(call, self._link, result))
         except errors.QuorateError as error:
-            self._fail(job, error)
+            self._finish(call, *_verdict.of_raised(call, error))
         finally:
-            job._transactions.clear()  # they may refer to the job
-            job._span.end()
+            call.transactions.clear()  # they may refer to the jobs
+            call.span.end()
 
-    def _acknowledge(self, job: BaseJob[Any], result: object) -> None:
-        if any(one._steps and not one._is_decided and one is not result for one in job._transactions):
-            raise errors.ConfigError(FORGOTTEN)
-        if not isinstance(result, BaseTransaction) or result._is_committed:
-            self._finish(job, {"settle": "ack"})
-        elif result._link is self._link:
-            self._finish(job, {"commit": result._unsent()}, bytes(result._data))
-        else:
-            raise errors.ConfigError("a handler must return a transaction of its own client")
-
-    def _fail(self, job: BaseJob[Any], error: BaseException) -> None:
-        reason = describe(error)
-        if _is_conflict(error):
-            self._finish(job, {"again": reason})
-        else:
-            log.error("the handler failed for message %d of %s", job.position, self._queue, exc_info=error)
-            job._span.fail(error, reason)
-            self._finish(job, {"settle": Retry(reason=reason)._wire()})
-
-    def _finish(self, job: BaseJob[Any], how: object, data: bytes = b"") -> None:
-        op = self._link.post("worker.finish", dump((self._id, job._number, how)), data)
+    def _finish(self, call: Call, how: object, data: bytes = b"") -> None:
+        op = self._link.post("worker.finish", dump((self._id, call.number, how)), data)
         if not op.ok and not self._link.is_closed:
             op.value()

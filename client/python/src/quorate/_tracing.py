@@ -1,7 +1,7 @@
 """Carries OpenTelemetry's context in the W3C headers. Without `opentelemetry-api`, it does nothing."""
 
 import functools
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
@@ -61,24 +61,36 @@ class _Recorded(Span):
         self._span.end()
 
 
-def start_span(options: Mapping[str, Any], job: Any) -> Span:
+def _carrier(job: Any) -> dict[str, str]:
+    carrier = {name.lower(): value.decode("latin-1") for name, value in job.headers.items()}
+    if len(carrier.get(TRACESTATE, "")) > STATE_BYTES_MAX:
+        del carrier[TRACESTATE]
+    return carrier
+
+
+def start_span(options: Mapping[str, Any], jobs: Sequence[Any]) -> Span:
+    """A span has one parent, so that of a batch starts a trace, with a link to each message's."""
     if not (api := _api()):
         return NO_SPAN
     trace, propagator, tracer = api
-    carrier = {name.lower(): value.decode("latin-1") for name, value in job.headers.items()}
+    carrier = {} if "batch" in options else _carrier(jobs[0])
     if TRACEPARENT not in carrier and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
         return NO_SPAN  # nothing to record or to pass on
-    if len(carrier.get(TRACESTATE, "")) > STATE_BYTES_MAX:
-        del carrier[TRACESTATE]
-    parent = propagator.extract(carrier)
+    parent, links = propagator.extract(carrier), []
     attributes = {
         "messaging.system": "quorate",
         "messaging.operation.name": "process",
         "messaging.operation.type": "process",
         "messaging.destination.name": options["queue"],
         "messaging.destination.subscription.name": options.get("subscription") or "default",
-        "messaging.message.id": job.id or str(job.position),
     }
-    span = tracer.start_span(f"process {options['queue']}", parent, trace.SpanKind.CONSUMER, attributes)
+    if "batch" in options:
+        attributes["messaging.batch.message_count"] = len(jobs)
+        origins = (trace.get_current_span(propagator.extract(_carrier(job))) for job in jobs)
+        links = [trace.Link(it.get_span_context()) for it in origins if it.get_span_context().is_valid]
+    else:
+        attributes["messaging.message.id"] = jobs[0].id or str(jobs[0].position)
+    name = f"process {options['queue']}"
+    span = tracer.start_span(name, parent, trace.SpanKind.CONSUMER, attributes, links)
     # Without an SDK, the message's own context is passed on.
     return _Recorded(trace, span if span.get_span_context().is_valid else trace.get_current_span(parent))

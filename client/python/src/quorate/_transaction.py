@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic
 
-from ._codec import ANY, BINARY, Codec, Raw, T, encode
+from ._codec import ANY, BINARY, Codec, Raw, T, encode, json_text
 from ._link import Link
 from ._message import Message, Received, outgoing
 from ._results import Committed, Entry, Receipt
-from ._wire import integer, millis, span, text
+from ._wire import integer, millis, seconds, span, text
 from .errors import ConfigError, QuorateError
 from .options import Duration, MessageOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
+
+RESULT_BYTES_MAX = 64 * 1024
+EVENT_BYTES_MAX = 4096
+CHILDREN_MAX = 100_000
 
 
 class BaseQueue(Generic[T]):
@@ -30,10 +34,16 @@ class BaseQueue(Generic[T]):
         return f"<Queue {self._name!r}>"
 
 
-def _name(queue: BaseQueue[Any]) -> str:
+def queue_name(queue: BaseQueue[Any]) -> str:
     if not isinstance(queue, BaseQueue):
         raise ConfigError(f"expected a queue from client.queue(), not {queue!r}")
     return queue.name
+
+
+def _named(message: int | str) -> object:
+    if isinstance(message, str):
+        return {"id": text("id", message)}
+    return {"position": str(integer("position", message))}
 
 
 def _codec_of(value: object) -> Codec[Any]:
@@ -61,18 +71,65 @@ class BaseTransaction:
         self._add(reply=reply)._acked.append(message)
         return self
 
+    def result(self, message: Received[Any], value: object) -> Self:
+        """Acknowledges a message, and stores JSON of at most 64 KiB in its status."""
+        result = {"of": self._held(message), "json": json_text(value, "the result", RESULT_BYTES_MAX)}
+        self._add(result=result)._acked.append(message)
+        return self
+
     def publish(self, queue: BaseQueue[T], value: T | Message[T], **options: Unpack[MessageOptions]) -> Self:
         """Publishes to a queue in the namespace of the transaction's client."""
-        return self._publish(_name(queue), queue._codec, value, options)
+        return self._add(publish=self._outgoing(queue_name(queue), queue._codec, value, options))
 
     def route(self, value: object, **options: Unpack[MessageOptions]) -> Self:
         """Publishes bytes or JSON to every queue with a route for the `subject`."""
-        return self._publish("", _codec_of(value), value, options)
+        return self._add(publish=self._outgoing("", _codec_of(value), value, options))
 
     def cancel(self, queue: BaseQueue[Any], message: int | str, *, if_delayed: bool = False) -> Self:
         """Cancels a delayed message by position or id. If it is due, this fails unless `if_delayed`."""
-        named = {"id": message} if isinstance(message, str) else {"position": str(message)}
-        return self._add(cancel={"queue": _name(queue), "message": named, "if_delayed": if_delayed})
+        named = {"queue": queue_name(queue), "message": _named(message)}
+        return self._add(cancel={**named, "if_delayed": if_delayed})
+
+    def cancel_unfinished(self, queue: BaseQueue[Any], message: int | str) -> Self:
+        """Cancels a message by position or id, also while it runs. This fails if it is finished."""
+        return self._add(cancel_unfinished={"queue": queue_name(queue), "message": _named(message)})
+
+    def take_parked(self, queue: BaseQueue[Any], position: int, *, subscription: str = "default") -> Self:
+        """Removes a parked message, such as to publish a repaired one. This fails if it is not parked."""
+        place = {"queue": queue_name(queue), "subscription": text("subscription", subscription)}
+        return self._add(take_parked={**place, "position": str(integer("position", position))})
+
+    def fan_in(
+        self,
+        name: str,
+        index: int,
+        of: int,
+        queue: BaseQueue[T],
+        value: T | Message[T],
+        **options: Unpack[MessageOptions],
+    ) -> Self:
+        """Marks child `index` (from 0) as done. The one that completes all `of` publishes its `value`."""
+        of = integer("of", of, 1, CHILDREN_MAX)
+        child = {"name": text("name", name), "index": integer("index", index, 0, of - 1), "of": of}
+        return self._add(fan_in=child | self._outgoing(queue_name(queue), queue._codec, value, options))
+
+    def wait_for_event(
+        self,
+        name: str,
+        timeout: Duration,
+        queue: BaseQueue[T],
+        value: T | Message[T],
+        **options: Unpack[MessageOptions],
+    ) -> Self:
+        """Publishes `value` once: when `name` is signalled, or after `timeout`. A name has one waiter."""
+        wait = {"name": text("name", name), "timeout_ms": seconds("timeout", timeout) * 1000}
+        then = self._outgoing(queue_name(queue), queue._codec, value, options)
+        return self._add(wait_for_event=wait | then)
+
+    def signal(self, name: str, value: object = None) -> Self:
+        """Signals an event with JSON of at most 4 KiB. Only the first signal of a name counts."""
+        event = json_text(value, "the event", EVENT_BYTES_MAX)
+        return self._add(signal={"name": text("name", name), "json": event})
 
     def put(self, key: str, value: object, *, ttl: Duration | None = None) -> Self:
         """Writes a key of the KV: bytes as they are, anything else as JSON."""
@@ -98,13 +155,19 @@ class BaseTransaction:
 
     def require_tail(self, queue: BaseQueue[Any], position: int) -> Self:
         """Requires the last message published to have this position. 0 means that there was none."""
-        return self._add(require_tail={"queue": _name(queue), "position": str(integer("position", position))})
+        return self._add(
+            require_tail={"queue": queue_name(queue), "position": str(integer("position", position))}
+        )
 
     def require_length_below(
         self, queue: BaseQueue[Any], length: int, *, subscription: str = "default"
     ) -> Self:
         """Requires fewer than `length` unfinished messages."""
-        required = {"queue": _name(queue), "subscription": subscription, "length": integer("length", length)}
+        required = {
+            "queue": queue_name(queue),
+            "subscription": subscription,
+            "length": integer("length", length),
+        }
         return self._add(require_length_below=required)
 
     def require_held(self, message: Received[Any]) -> Self:
@@ -115,9 +178,11 @@ class BaseTransaction:
         """Drops the steps. A handler that leaves a job's transaction unused without this fails."""
         self._sent = self._is_decided = True
 
-    def _publish(self, queue: str, codec: Codec[Any], value: object, options: MessageOptions) -> Self:
+    def _outgoing(
+        self, queue: str, codec: Codec[Any], value: object, options: MessageOptions
+    ) -> dict[str, object]:
         message = outgoing(codec, value, options, self._data)
-        return self._add(publish={"queue": queue, "content_type": codec.content_type, "message": message})
+        return {"queue": queue, "content_type": codec.content_type, "message": message}
 
     def _held(self, message: Received[Any]) -> object:
         if not isinstance(message, Received) or message._source._link is not self._link:

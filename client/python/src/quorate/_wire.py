@@ -4,14 +4,14 @@ import difflib
 import functools
 import os
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Any, get_args, is_typeddict
 
 import msgspec
 
 from ._codec import BINARY
 from .errors import ConfigError
-from .options import Duration, Start
+from .options import Duration, Selector, Start
 
 SECONDS_MAX = 1000 * 365 * 86_400
 PRIORITY_MAX = 127
@@ -34,6 +34,20 @@ def instant(name: str, value: datetime) -> float:
     if not isinstance(value, datetime) or value.tzinfo is None or not 0 <= value.timestamp() <= SECONDS_MAX:
         raise ConfigError(f"{name} must be a datetime with a time zone, from 1970 to 2968, not {value!r}")
     return value.timestamp() * 1000
+
+
+def moment(ms: int) -> datetime:
+    return datetime.fromtimestamp(ms / 1000, timezone.utc)
+
+
+def optional_moment(ms: int | None) -> datetime | None:
+    return moment(ms) if ms else None
+
+
+def boolean(name: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise ConfigError(f"{name} must be bool, not {type(value).__name__}")
+    return value
 
 
 def text(name: str, value: object) -> str:
@@ -78,6 +92,30 @@ def convert(given: Mapping[str, Any], schema: type, data: bytearray) -> dict[str
             field, converted = _option(name, value, hints[name], data)
             wire[field] = converted
     return wire
+
+
+def changes(given: Mapping[str, Any], schema: type, data: bytearray) -> dict[str, Any]:
+    """Like `convert`, but keeps `None`, which restores a default."""
+    wire = convert(given, schema, data)
+    for name, value in given.items():
+        if value is None:
+            is_time = name == "backoff" or timedelta in _members(schema.__annotations__[name])
+            wire[f"{name}_ms" if is_time else name] = None
+    return wire
+
+
+def selector(given: Mapping[str, Any], data: bytearray) -> dict[str, Any]:
+    wire = convert(given, Selector, data)
+    # To the server these mean no condition, so a `discard` would take every message.
+    if empty := [name for name in ("position", "to_position", "subject") if wire.get(name) in (0, "")]:
+        raise ConfigError(f"{empty[0]} cannot be {wire[empty[0]]!r}; leave it out to select all")
+    if "position" in wire:
+        if "from_position" in wire or "to_position" in wire:
+            raise ConfigError("give either position, or from_position and to_position")
+        wire["from_position"] = wire["to_position"] = wire.pop("position")
+    if matching := {name: wire.pop(name) for name in ("subject", "headers") if name in wire}:
+        wire["filter"] = matching
+    return {name: str(value) if name.endswith("_position") else value for name, value in wire.items()}
 
 
 def _option(name: str, value: Any, hint: Any, data: bytearray) -> tuple[str, Any]:

@@ -6,25 +6,37 @@ from contextlib import suppress
 from typing import Any
 
 from . import _signals
-from ._job import BaseJob, Handled, handler_codec, wrap
+from ._job import BaseJob, BaseJobs, Handled, handler_codec, wrap
 from ._link import Link, block
 from ._resource import close_all
 from ._run import Run, current, threaded
 from ._transaction import BaseQueue
-from ._wire import convert
+from ._wire import convert, integer, seconds
 from .errors import ConfigError, QuorateError
-from .options import WorkerOptions
+from .options import Duration, WorkerOptions
 
 CONCURRENCY = 16
+BATCH_MAX = 512
 
 
 class BaseWorker:
     _job: type[BaseJob[Any]]
+    _jobs: type[BaseJobs[Any]]
 
     def __init__(
-        self, link: Link, queue: BaseQueue[Any], options: WorkerOptions, handler: Callable[[Any], Handled]
+        self,
+        link: Link,
+        queue: BaseQueue[Any],
+        options: WorkerOptions,
+        handler: Callable[[Any], Handled],
+        batch: tuple[int, Duration] | None = None,
     ) -> None:
         wire = convert({**options, "middleware": None}, WorkerOptions, bytearray())
+        wire["retry_on_conflict"] = wire.pop("on_conflict", None) == "retry"
+        if batch:
+            if "concurrency" in wire:
+                raise ConfigError("a batch worker has no concurrency; run several workers instead")
+            wire["batch"] = integer("size", batch[0], 1, BATCH_MAX), seconds("linger", batch[1]) * 1000
         self._options = {"queue": queue.name, "concurrency": CONCURRENCY, **wire}
         self._link, self._handler, self._codec = link, handler, handler_codec(handler, queue._codec)
         self._wrapped = wrap(handler, options.get("middleware") or ())
@@ -46,7 +58,7 @@ class BaseWorker:
     def _start(self) -> Run:
         if self._run is None or not self.running:
             self._link.resources.discard(self._run)
-            self._run = Run(self._link, self._options, self._codec, self._job, self._wrapped)
+            self._run = Run(self._link, self._options, self._codec, (self._job, self._jobs), self._wrapped)
         return self._run
 
     async def _stop(self, cause: BaseException | None = None) -> None:

@@ -28,6 +28,8 @@ class QuorateError(Exception):
     """What to do about it."""
     retryable: bool = False
     """Whether the same call may succeed later. False if its outcome is unknown."""
+    backpressure: bool = False
+    """Whether a queue, a quota or the disk is full. The same call succeeds once there is room."""
     details: Mapping[str, str] = {}
 
     def __init_subclass__(cls) -> None:
@@ -41,7 +43,8 @@ _BY_REASON: dict[str, type[QuorateError]] = {}
 
 def _from_wire(wire: dict[str, Any]) -> QuorateError:
     error = _BY_REASON.get(wire["reason"], QuorateError)(wire["message"])
-    vars(error).update({name: wire[name] for name in ("reason", "action", "retryable", "details")})
+    for name in ("reason", "action", "retryable", "backpressure", "details"):
+        setattr(error, name, wire[name])
     if isinstance(error, PreconditionFailedError) and (unmet := wire["unmet"]):
         error.unmet = Unmet(unmet["kind"], unmet["index"], int(unmet["found"]))
     if wire["cause"]:
@@ -67,7 +70,7 @@ class SettleError(QuorateError):
 
 def _partial(error: QuorateError, first: QuorateError, **fields: object) -> QuorateError:
     vars(error).update(reason=first.reason, action=first.action, details=first.details, **fields)
-    error.__cause__ = first
+    error.backpressure, error.__cause__ = first.backpressure, first
     return error
 
 

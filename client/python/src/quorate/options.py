@@ -66,6 +66,8 @@ class WorkerOptions(ConsumerOptions, total=False):
     """A handler that takes longer is cancelled, and its message retried."""
     rate_limit: int | None
     """Handler starts per second."""
+    on_conflict: Literal["run_again", "retry"] | None
+    """After an unmet requirement, the handler runs again (default), or the message counts an attempt."""
     middleware: Sequence[Callable[[Any, Any], object]] | None
     """Functions `(job, call_next)` around the handler, outermost first. They are async if it is."""
 
@@ -75,6 +77,16 @@ class Filter(TypedDict, total=False):
 
     subject: str | None
     headers: Mapping[str, str | bytes] | None
+
+
+class Selector(Filter, total=False):
+    """Selects the parked messages that meet all of the given conditions."""
+
+    position: int | None
+    from_position: int | None
+    to_position: int | None
+    """Inclusive."""
+    key: str | bytes | None
 
 
 class Forward(TypedDict, total=False):
@@ -112,6 +124,19 @@ class SubscriptionOptions(TypedDict, total=False):
     on_lag: Literal["reject", "drop_oldest"] | None
     filter: Filter | None
     forward: Forward | None
+    keep_status: Duration | None
+    """How long a finished message with an id keeps its status and result. Default 0."""
+    rate: int | None
+    """The most deliveries per `rate_period`, across all consumers."""
+    rate_period: Duration | None
+    """Default 1 s."""
+    burst: int | None
+    """The most deliveries at once after an idle time. Default: those of 100 ms, at least 1.
+    An update that gives `rate` without it restores the default."""
+    max_concurrency: int | None
+    """The most messages that are leased at the same time, across all consumers."""
+    limit_per: str | None
+    """A header, such as a tenant. The limits then apply to each of its values."""
 
 
 class QueueOptions(SubscriptionOptions, total=False):

@@ -15,6 +15,7 @@ from ..options import (
     Duration,
 )
 from .queue import Queue
+from .schedules import Schedules
 from .worker import Transaction, Worker
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ class _Core(aio.Client):
 class Client:
     """A client that threads can share. It connects on first use, and follows the leader.
 
-    Without `endpoints`, it reads `QUORATE_ENDPOINT` and the credentials in the environment.
+    Without `endpoints`, it reads `QUORATE_ENDPOINT`, `QUORATE_NAMESPACE` and the security variables.
     """
 
     def __init__(
@@ -53,6 +54,10 @@ class Client:
     @property
     def kv(self) -> KV:
         return KV(self._core.kv)
+
+    @property
+    def schedules(self) -> Schedules:
+        return Schedules(self._core.schedules)
 
     def transaction(self) -> Transaction:
         """Starts a transaction. Nothing is sent before `commit`."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -11,7 +11,9 @@ from .._codec import T
 from .._job import Handled
 from .._link import block
 from .._message import Message
-from .._results import Receipt, Redriven, Stats
+from .._reading import Blocking, Parked, Stored
+from .._results import Discarded, Receipt, Redriven, Stats
+from .._status import Status
 from .._transaction import BaseQueue
 from ..options import (
     ConsumerOptions,
@@ -19,13 +21,14 @@ from ..options import (
     MessageOptions,
     ProducerOptions,
     QueueOptions,
+    Selector,
     Start,
     SubscriptionOptions,
     WorkerOptions,
 )
 from .consumer import Consumer
 from .producer import Producer
-from .worker import Job, Worker
+from .worker import Job, Jobs, Worker
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -47,6 +50,10 @@ class Subscription:
         """Returns false if it already exists with these settings."""
         return block(self._core.create(start=start, **options))
 
+    def update(self, **options: Unpack[SubscriptionOptions]) -> None:
+        """Changes the given settings, and keeps the others. `None` restores a default."""
+        block(self._core.update(**options))
+
     def delete(self) -> None:
         """Deletes the subscription, unless it is the queue's last."""
         block(self._core.delete())
@@ -63,9 +70,17 @@ class Subscription:
         """Replays or skips messages. Returns the new position."""
         return block(self._core.seek(to))
 
-    def redrive(self) -> Redriven:
-        """Makes the parked messages deliverable again."""
-        return block(self._core.redrive())
+    def parked(self, **which: Unpack[Selector]) -> Iterator[Parked[Any]]:
+        """Iterates over parked messages by position. It reads a page at a time, so it is not a snapshot."""
+        return Blocking(self._core.parked(**which))
+
+    def redrive(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Redriven:
+        """Makes parked messages deliverable again; by default all, and at once."""
+        return block(self._core.redrive(per_second=per_second, **which))
+
+    def discard(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Discarded:
+        """Deletes parked messages; by default all, and at once."""
+        return block(self._core.discard(per_second=per_second, **which))
 
     def stats(self) -> Stats:
         """Returns the current counters."""
@@ -82,6 +97,10 @@ class Queue(BaseQueue[T]):
     def create(self, **options: Unpack[QueueOptions]) -> bool:
         """Returns false if it already exists with these settings."""
         return block(self._core.create(**options))
+
+    def update(self, **options: Unpack[QueueOptions]) -> None:
+        """Changes the given settings, and keeps the others. `None` restores a default."""
+        block(self._core.update(**options))
 
     def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""
@@ -119,6 +138,24 @@ class Queue(BaseQueue[T]):
         """Publishes, and returns the answer of `job.reply` as the type `reply`."""
         return block(self._core.request(value, reply, timeout=timeout))
 
+    def status(self, id: str, *, subscription: str = "default") -> Status | None:
+        """Returns `None` for an unknown id. A finished message is known only for `keep_status`."""
+        return block(self._core.status(id, subscription=subscription))
+
+    def wait(
+        self, id: str, timeout: Duration | None = None, *, subscription: str = "default"
+    ) -> Status | None:
+        """Returns the status once the message is finished or parked, or after `timeout`."""
+        return block(self._core.wait(id, timeout, subscription=subscription))
+
+    def cancel(self, id: str) -> bool:
+        """Cancels a message in every subscription, also while it runs. False if none has it unfinished."""
+        return block(self._core.cancel(id))
+
+    def read(self, start: Start = "earliest", *, follow: bool = False) -> Iterator[Stored[T]]:
+        """Iterates over the stored messages without consuming them. With `follow`, it waits for new ones."""
+        return Blocking(self._core.read(start, follow=follow))
+
     def producer(self, **options: Unpack[ProducerOptions]) -> Producer[T]:
         """Opens a producer, to pipeline messages or to resume a named session."""
         return Producer(block(self._core.producer(**options).__aenter__()))
@@ -130,3 +167,9 @@ class Queue(BaseQueue[T]):
     def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Callable[[Job[T]], Handled]], Worker]:
         """Turns a plain or async function into a worker, which is not running yet."""
         return partial(Worker, self._core._link, self, options)
+
+    def batch_worker(
+        self, size: int = 256, linger: Duration = 0, **options: Unpack[WorkerOptions]
+    ) -> Callable[[Callable[[Jobs[T]], Handled]], Worker]:
+        """Like `worker`, for up to `size` messages at once. A batch waits up to `linger` to fill."""
+        return partial(Worker, self._core._link, self, options, batch=(size, linger))

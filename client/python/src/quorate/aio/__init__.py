@@ -5,7 +5,8 @@ from ._consumer import Batch, Consumer, Delivery
 from ._kv import KV
 from ._producer import Pending, Producer
 from ._queue import Queue, Subscription
-from ._worker import Job, Transaction, Worker
+from ._schedules import Schedules
+from ._worker import Job, Jobs, Transaction, Worker
 
 __all__ = [
     "KV",
@@ -14,9 +15,11 @@ __all__ = [
     "Consumer",
     "Delivery",
     "Job",
+    "Jobs",
     "Pending",
     "Producer",
     "Queue",
+    "Schedules",
     "Subscription",
     "Transaction",
     "Worker",

@@ -17,6 +17,7 @@ from ..errors import _from_wire
 from ..options import ClientOptions
 from ._kv import KV
 from ._queue import Queue
+from ._schedules import Schedules
 from ._shared import SharedProducers
 from ._worker import Transaction, Worker
 
@@ -34,7 +35,7 @@ def _connect(settings: str) -> _native.Engine:
 class Client:
     """A client for one event loop. It connects on first use, and follows the leader.
 
-    Without `endpoints`, it reads `QUORATE_ENDPOINT` and the credentials in the environment.
+    Without `endpoints`, it reads `QUORATE_ENDPOINT`, `QUORATE_NAMESPACE` and the security variables.
     """
 
     _link_type: type[Link] = LoopLink
@@ -65,6 +66,10 @@ class Client:
     @property
     def kv(self) -> KV:
         return KV(self._link)
+
+    @property
+    def schedules(self) -> Schedules:
+        return Schedules(self._link)
 
     def transaction(self) -> Transaction:
         """Starts a transaction. Nothing is sent before `commit`."""

@@ -6,9 +6,9 @@ from typing import Generic
 from .. import errors
 from .._codec import Codec, T
 from .._delivery import BaseBatch, BaseDelivery, D, raise_failures
-from .._failure import describe
+from .._failure import describe, stack
 from .._link import Link, Op, deadline_in, log
-from .._message import RELEASE, Park, Retry, Snooze
+from .._message import RELEASE, Outcome, Park, Retry, Snooze
 from .._resource import Session, close_all
 from .._wire import convert, integer
 from ..options import ConsumerOptions, Duration
@@ -122,8 +122,8 @@ class Consumer(Session, Generic[T]):
         try:
             # Releasing it would let a message that crashes the program come back for ever.
             if leases and isinstance(cause, Exception):
-                outcome = cause if isinstance(cause, Retry | Park | Snooze) else Retry(reason=describe(cause))
-                await self._link.call("consumer.settle", (self._id, leases, outcome._wire()))
+                outcome = cause if isinstance(cause, Outcome) else Retry(reason=describe(cause))
+                await self._link.call("consumer.settle", (self._id, leases, outcome._wire(stack(cause))))
         except errors.QuorateError as error:
             log.warning("while closing: %s", error)
         finally:

@@ -2,11 +2,10 @@
 
 import builtins
 from collections.abc import AsyncIterator, Iterable
-from datetime import datetime, timezone
 
 from .._link import Link
 from .._results import Entry
-from .._wire import SECONDS_MAX, integer, millis, text
+from .._wire import SECONDS_MAX, integer, millis, optional_moment, text
 from ..options import Duration
 from ._producer import listed
 from ._worker import Transaction
@@ -55,6 +54,6 @@ class KV:
         page, data = await self._link.call("kv", read)
         entries = []
         for it in page["entries"]:
-            expires = datetime.fromtimestamp(ms / 1000, timezone.utc) if (ms := it["expires_ms"]) else None
+            expires = optional_moment(it["expires_ms"])
             entries.append(Entry(it["key"], data[slice(*it["value"])], int(it["version"]), expires))
         return entries, page["more"]

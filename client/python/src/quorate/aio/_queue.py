@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -12,8 +12,10 @@ from .._codec import Codec, T, decode, json_codec
 from .._job import Handled
 from .._link import Link
 from .._message import Message, outgoing
+from .._reading import LogPages, Parked, ParkedPages, Stored
 from .._resource import Opening
-from .._results import Receipt, Redriven, Stats
+from .._results import Discarded, Receipt, Redriven, Stats
+from .._status import Status, status
 from .._transaction import BaseQueue
 from ..options import (
     ConsumerOptions,
@@ -21,6 +23,7 @@ from ..options import (
     MessageOptions,
     ProducerOptions,
     QueueOptions,
+    Selector,
     Start,
     SubscriptionOptions,
     WorkerOptions,
@@ -28,7 +31,7 @@ from ..options import (
 from ._consumer import Consumer
 from ._producer import Producer, listed, receipt, receipts
 from ._shared import SharedProducers
-from ._worker import Job, Worker
+from ._worker import Job, Jobs, Worker
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -39,8 +42,9 @@ R = TypeVar("R")
 class Subscription:
     """Gets every message of its queue. Its consumers and workers share them."""
 
-    def __init__(self, link: Link, queue: str, name: str) -> None:
+    def __init__(self, link: Link, queue: str, name: str, codec: Codec[Any]) -> None:
         self._link, self._queue, self._name = link, queue, _wire.text("a subscription's name", name)
+        self._codec = codec
 
     @property
     def name(self) -> str:
@@ -51,6 +55,11 @@ class Subscription:
         data = bytearray()
         new = {"settings": _wire.convert(options, SubscriptionOptions, data), "start": _wire.start(start)}
         return bool(await self._admin({"create_subscription": new}, data))
+
+    async def update(self, **options: Unpack[SubscriptionOptions]) -> None:
+        """Changes the given settings, and keeps the others. `None` restores a default."""
+        data = bytearray()
+        await self._admin({"update_subscription": _wire.changes(options, SubscriptionOptions, data)}, data)
 
     async def delete(self) -> None:
         """Deletes the subscription, unless it is the queue's last."""
@@ -68,9 +77,19 @@ class Subscription:
         """Replays or skips messages. Returns the new position."""
         return int(await self._admin({"seek": _wire.start(to)}))
 
-    async def redrive(self) -> Redriven:
-        """Makes the parked messages deliverable again."""
-        return Redriven(**await self._admin("redrive"))
+    def parked(self, **which: Unpack[Selector]) -> AsyncIterator[Parked[Any]]:
+        """Iterates over parked messages by position. It reads a page at a time, so it is not a snapshot."""
+        data = bytearray()
+        selector = _wire.selector(which, data)
+        return ParkedPages(self._link, (self._queue, self._name), self._codec, selector, bytes(data))
+
+    async def redrive(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Redriven:
+        """Makes parked messages deliverable again; by default all, and at once."""
+        return Redriven(**await self._unpark(which, per_second, discard=False))
+
+    async def discard(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Discarded:
+        """Deletes parked messages; by default all, and at once."""
+        return Discarded(**await self._unpark(which, per_second, discard=True))
 
     async def stats(self) -> Stats:
         """Returns the current counters."""
@@ -78,8 +97,19 @@ class Subscription:
         age = timedelta(milliseconds=stats.pop("oldest_age_ms"))
         return Stats(oldest_age=age, **{name: int(count) for name, count in stats.items()})
 
+    async def _unpark(self, which: Selector, per_second: int | None, discard: bool) -> Any:
+        rate, data = 0 if per_second is None else _wire.integer("per_second", per_second, 1), bytearray()
+        unpark = {"which": _wire.selector(which, data), "discard": discard, "per_second": rate}
+        return await self._admin({"unpark": unpark}, data)
+
     async def _admin(self, action: object, data: bytes | bytearray = b"") -> Any:
         return (await self._link.call("admin", (self._queue, self._name, action), data))[0]
+
+
+def _split(settings: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The queue's own settings, and those of its subscription `default`."""
+    names = [key for key in settings if key.removesuffix("_ms") in SubscriptionOptions.__annotations__]
+    return settings, {key: settings.pop(key) for key in names}
 
 
 class Queue(BaseQueue[T]):
@@ -87,17 +117,23 @@ class Queue(BaseQueue[T]):
 
     def __init__(self, link: Link, shared: SharedProducers, name: str, codec: Codec[T]) -> None:
         super().__init__(name, codec)
-        self._link, self._shared, self._default = link, shared, Subscription(link, name, "")
+        self._link, self._shared, self._default = link, shared, Subscription(link, name, "", codec)
 
     async def create(self, **options: Unpack[QueueOptions]) -> bool:
         """Returns false if it already exists with these settings."""
         data = bytearray()
-        settings = _wire.convert(options, QueueOptions, data)
-        inherited = [
-            key for key in settings if key.removesuffix("_ms") in SubscriptionOptions.__annotations__
-        ]
-        new = {"subscription": {key: settings.pop(key) for key in inherited}, "settings": settings}
+        own, inherited = _split(_wire.convert(options, QueueOptions, data))
+        new = {"settings": own, "subscription": inherited}
         return bool(await self._default._admin({"create_queue": new}, data))
+
+    async def update(self, **options: Unpack[QueueOptions]) -> None:
+        """Changes the given settings, and keeps the others. `None` restores a default."""
+        data = bytearray()
+        own, inherited = _split(_wire.changes(options, QueueOptions, data))
+        if own or not inherited:
+            await self._default._admin({"update_queue": own})
+        if inherited:
+            await self.subscription()._admin({"update_subscription": inherited}, data)
 
     async def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""
@@ -113,7 +149,7 @@ class Queue(BaseQueue[T]):
 
     def subscription(self, name: str = "default") -> Subscription:
         """Refers to a subscription, without creating it."""
-        return Subscription(self._link, self._name, name)
+        return Subscription(self._link, self._name, name, self._codec)
 
     async def list_subscriptions(self) -> list[str]:
         """Returns their names."""
@@ -143,6 +179,29 @@ class Queue(BaseQueue[T]):
         _, answer = await self._link.call("request", request, data)
         return decode(codec, answer, "the reply")
 
+    async def status(self, id: str, *, subscription: str = "default") -> Status | None:
+        """Returns `None` for an unknown id. A finished message is known only for `keep_status`."""
+        return await self.wait(id, 0, subscription=subscription)
+
+    async def wait(
+        self, id: str, timeout: Duration | None = None, *, subscription: str = "default"
+    ) -> Status | None:
+        """Returns the status once the message is finished or parked, or after `timeout`."""
+        limit = _wire.millis("timeout", _wire.SECONDS_MAX if timeout is None else timeout)
+        look = {"status": {"id": _wire.text("id", id), "wait_ms": limit}}
+        place = self._name, _wire.text("subscription", subscription)
+        found, data = await self._link.call("inspect", (*place, look))
+        return status(found, data) if found else None
+
+    async def cancel(self, id: str) -> bool:
+        """Cancels a message in every subscription, also while it runs. False if none has it unfinished."""
+        return bool(await self._default._admin({"cancel": _wire.text("id", id)}))
+
+    def read(self, start: Start = "earliest", *, follow: bool = False) -> AsyncIterator[Stored[T]]:
+        """Iterates over the stored messages without consuming them. With `follow`, it waits for new ones."""
+        follow = _wire.boolean("follow", follow)
+        return LogPages(self._link, self._name, self._codec, _wire.start(start), follow)
+
     def producer(self, **options: Unpack[ProducerOptions]) -> Opening[Producer[T]]:
         """Opens a producer, to pipeline messages or to resume a named session."""
         return Opening(lambda: Producer(self._link, self._name, self._codec, options))
@@ -154,3 +213,9 @@ class Queue(BaseQueue[T]):
     def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Callable[[Job[T]], Handled]], Worker]:
         """Turns a plain or async function into a worker, which is not running yet."""
         return partial(Worker, self._link, self, options)
+
+    def batch_worker(
+        self, size: int = 256, linger: Duration = 0, **options: Unpack[WorkerOptions]
+    ) -> Callable[[Callable[[Jobs[T]], Handled]], Worker]:
+        """Like `worker`, for up to `size` messages at once. A batch waits up to `linger` to fill."""
+        return partial(Worker, self._link, self, options, batch=(size, linger))

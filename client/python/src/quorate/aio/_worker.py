@@ -1,7 +1,7 @@
 """Workers, their jobs, and transactions."""
 
 from .._codec import T
-from .._job import BaseJob
+from .._job import BaseJob, BaseJobs
 from .._results import Committed
 from .._transaction import BaseTransaction
 from .._worker import BaseWorker, run_all
@@ -29,11 +29,27 @@ class Job(BaseJob[T]):
         """Starts a transaction that answers a request, for the handler to return."""
         return self.transaction().reply(self, value)
 
+    def result(self, value: object) -> Transaction:
+        """Starts a transaction that stores the message's result, for the handler to return."""
+        return self.transaction().result(self, value)
+
+    async def progress(self, value: object) -> None:
+        """Stores JSON of at most 1 KiB in the message's status."""
+        await self._progress(value)
+
+
+class Jobs(BaseJobs[Job[T]]):
+    """The messages in a batch handler, in order. Its result settles all of them."""
+
+    def transaction(self) -> Transaction:
+        """Starts a transaction. If the handler returns it, it commits with every acknowledgement."""
+        return self[0].transaction()
+
 
 class Worker(BaseWorker):
     """Calls a handler for each message. As a context manager, it runs in the background."""
 
-    _job = Job
+    _job, _jobs = Job, Jobs
 
     async def run(self) -> None:
         """Runs until `stop`, Ctrl-C or SIGTERM, and lets the handlers finish."""

@@ -1,0 +1,133 @@
+"""Reads messages without leasing them, a page at a time."""
+
+from abc import abstractmethod
+from collections import deque
+from collections.abc import AsyncIterator, Iterator, Sequence
+from typing import Any, TypeVar
+
+from . import errors
+from ._codec import Codec, T
+from ._link import Link, block, log
+from ._message import BaseMessage
+from ._status import Failure, failures
+
+LOG_PAGE = 256
+LOG_WAIT_MS = 60_000
+
+M = TypeVar("M")
+
+
+class _Listed(BaseMessage[T]):
+    __slots__ = ("_wire",)
+
+    def __init__(self, codec: Codec[T], wire: dict[str, Any], data: bytes) -> None:
+        super().__init__(codec, wire["message"], data)
+        self._wire = wire
+
+
+class Stored(_Listed[T]):
+    """A message from `Queue.read`."""
+
+    __slots__ = ()
+
+    @property
+    def missing(self) -> Sequence[range]:
+        """The positions between the previous message and this one that are no longer stored."""
+        return [range(int(first), int(end)) for first, end in self._wire["missing"]]
+
+
+class Parked(_Listed[T]):
+    """A dead letter."""
+
+    __slots__ = ()
+
+    @property
+    def attempt(self) -> int:
+        """Counts from 1."""
+        return int(self._row[2])
+
+    @property
+    def failures(self) -> Sequence[Failure]:
+        """The last eight, oldest first."""
+        return failures(self._wire["failures"])
+
+    @property
+    def reason(self) -> str:
+        """That of the last failure, if there was one."""
+        return self.failures[-1].reason if self._wire["failures"] else ""
+
+    @property
+    def with_key(self) -> bool:
+        """Whether it is parked only because an earlier message with its key is."""
+        return bool(self._wire["with_key"])
+
+
+class Pages(AsyncIterator[M]):
+    """Not a generator, because an error or a cancellation would end that."""
+
+    def __init__(self, link: Link, place: tuple[str, str], codec: Codec[Any]) -> None:
+        self._link, self._place, self._codec = link, place, codec
+        self._page: deque[M] = deque()
+        self._has_more = True
+
+    async def __anext__(self) -> M:
+        while self._has_more and not self._page:
+            await self._fetch()
+        if not self._page:
+            raise StopAsyncIteration
+        return self._page.popleft()
+
+    @abstractmethod
+    async def _fetch(self) -> None: ...
+
+    async def _look(self, kind: Any, look: object, given: bytes = b"") -> Any:
+        page, data = await self._link.call("inspect", (*self._place, look), given)
+        self._page.extend(kind(self._codec, one, data) for one in page["messages"])
+        return page["next"]
+
+
+class ParkedPages(Pages[Parked[Any]]):
+    def __init__(
+        self, link: Link, place: tuple[str, str], codec: Codec[Any], which: object, data: bytes
+    ) -> None:
+        super().__init__(link, place, codec)
+        self._which, self._data, self._from = which, data, "0"
+
+    async def _fetch(self) -> None:
+        look = {"parked": {"which": self._which, "from": self._from}}
+        self._from = await self._look(Parked, look, self._data)
+        self._has_more = self._from != "0"
+
+
+class LogPages(Pages[Stored[T]]):
+    def __init__(self, link: Link, queue: str, codec: Codec[T], start: object, follow: bool) -> None:
+        super().__init__(link, (queue, ""), codec)
+        self._start, self._follow = start, follow
+        # The first call does not wait, so that "latest" is a position before anything can be cancelled.
+        self._wait_ms: int | None = None
+
+    async def _fetch(self) -> None:
+        look = {"log": {"start": self._start, "count": LOG_PAGE, "wait_ms": self._wait_ms}}
+        try:
+            if position := await self._look(Stored, look):
+                self._start = {"position": position}
+        except (errors.NoLeaderError, errors.TimeoutError) as error:
+            if self._wait_ms is None:
+                raise
+            log.warning("the reader is disconnected; retrying: %s", error)
+        self._wait_ms = LOG_WAIT_MS if self._follow else None
+        self._has_more = self._follow or bool(self._page)
+
+
+class Blocking(Iterator[M]):
+    def __init__(self, pages: AsyncIterator[M]) -> None:
+        self._pages = pages
+
+    def __next__(self) -> M:
+        try:
+            return block(self._next())
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    async def _next(self) -> M:
+        return await anext(self._pages)

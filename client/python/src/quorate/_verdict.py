@@ -1,0 +1,71 @@
+"""What a handler's result means. Each function returns the argument of the native `worker.finish`."""
+
+import inspect
+from functools import partial
+
+from . import errors
+from ._failure import describe, stack
+from ._job import Call
+from ._link import Link, log
+from ._message import Outcome, Retry
+from ._transaction import BaseTransaction
+
+Verdict = tuple[object, bytes]
+
+ACK: Verdict = {"settle": "ack"}, b""
+FORGOTTEN = (
+    "the handler did not use its transaction; add the forgotten `return`, or call commit() or abandon()"
+)
+
+
+def of_returned(call: Call, link: Link, result: object) -> Verdict:
+    """Raises if the result is a mistake."""
+    if isinstance(result, Outcome):
+        return {"settle": result._wire()}, b""
+    if isinstance(result, BaseException):
+        return of_raised(call, result)
+    if inspect.isroutine(result) or isinstance(result, type | partial):
+        name = getattr(result, "__qualname__", "a function")
+        raise errors.ConfigError(f"the handler returned {name} instead of calling it")
+    if any(one._steps and not one._is_decided and one is not result for one in call.transactions):
+        raise errors.ConfigError(FORGOTTEN)
+    if isinstance(result, BaseTransaction):
+        if result._link is not link:
+            raise errors.ConfigError("a handler must return a transaction of its own client")
+        return ACK if result._is_committed else ({"commit": result._unsent()}, bytes(result._data))
+    if call.is_batch:
+        if isinstance(result, list | tuple) and any(isinstance(one, Outcome) for one in result):
+            raise errors.ConfigError("a batch handler must return one outcome for all of its messages")
+    elif result is not None and (job := call.jobs[0]).id and not job._settled:
+        try:
+            return {"commit": BaseTransaction(link).result(job, result)._steps}, b""
+        except errors.EncodeError as error:  # the work is done, and must not be repeated
+            log.warning("acknowledging %s without its result: %s", call, error)
+    return ACK
+
+
+def of_raised(call: Call, error: BaseException) -> Verdict:
+    if isinstance(error, Outcome):
+        return {"settle": error._wire(stack(error))}, b""
+    if transient := _transient(error):
+        return transient, b""
+    reason = describe(error)
+    call.span.fail(error, reason)
+    if len(call.jobs) > 1:  # the native worker splits the batch, so that only the faulty messages fail
+        return {"again": reason}, b""
+    log.error("the handler failed for %s", call, exc_info=error)
+    return {"settle": Retry(reason=reason)._wire(stack(error))}, b""
+
+
+def _transient(error: BaseException) -> object:
+    """The verdict for an error that is not the message's fault, or `None`."""
+    if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):  # not in Python 3.10
+        verdicts = [_transient(one) for one in error.exceptions]  # type: ignore[attr-defined]
+        return verdicts[0] if all(verdicts) else None
+    if not isinstance(error, errors.QuorateError):
+        return None
+    if error.backpressure:
+        return {"backpressure": describe(error)}
+    if isinstance(error, errors.PreconditionFailedError) and error.unmet:
+        return {"conflict": str(error)} if error.unmet.kind == "requirement" else None
+    return {"again": describe(error)} if error.reason == errors.NoLeaderError.reason else None
