@@ -91,8 +91,11 @@ export const callback: Check<void> = (value, name) => {
   if (typeof value !== 'function') expected(name, 'a function');
 };
 
-/** Checks an options object, and renames its keys: to snake case, and with `_ms` after a time. */
-export function shape<O>(checks: Record<keyof O, Check>) {
+/**
+ * Checks an options object, and renames its keys: to snake case, and with `_ms` after a time. The keys in
+ * `nullable` may be `null`.
+ */
+export function shape<O>(checks: Record<keyof O, Check>, nullable: readonly string[] = []) {
   const fields = new Map<string, [string, Check]>();
   for (const [key, check] of Object.entries<Check>(checks)) {
     const unit = check === millis || check === millisPair || check === date ? '_ms' : '';
@@ -105,7 +108,8 @@ export function shape<O>(checks: Record<keyof O, Check>) {
     for (const key in given) {
       const field = fields.get(key);
       if (!field) throw invalid(`unknown key "${key}" in ${name}; expected ${[...fields.keys()].join(', ')}`);
-      if (given[key] !== undefined) wire[field[0]] = field[1](given[key], key, packer);
+      if (given[key] === null && nullable.includes(key)) wire[field[0]] = null;
+      else if (given[key] !== undefined) wire[field[0]] = field[1](given[key], key, packer);
     }
     return wire;
   };

@@ -4,6 +4,7 @@ import { checkCodec, type Codec, json } from './codec';
 import { Engine } from './engine';
 import { Kv } from './kv';
 import { Queue } from './queue';
+import { Schedules } from './schedules';
 import { SharedProducers } from './shared-producers';
 import { checkApi, Tracing } from './tracing';
 import { Transaction } from './transaction';
@@ -15,7 +16,7 @@ export interface ClientOptions {
    * The environment supplies credentials and certificates only if this is not set.
    */
   endpoints?: string | readonly string[];
-  /** Default: `default`. */
+  /** Default: `QUORATE_NAMESPACE` unless `endpoints` is set, or `default`. */
   namespace?: string;
   /** Milliseconds that a call may take, including retries and the search for a leader. */
   timeout?: number;
@@ -59,6 +60,7 @@ function warnOnConsole(message: string, error?: unknown): void {
 /** A connection to a cluster. It connects on first use and follows the leader. Share one per process. */
 export class Client implements AsyncDisposable {
   readonly kv: Kv;
+  readonly schedules: Schedules;
   readonly #engine: Engine;
   readonly #producers: SharedProducers;
   #closing: Promise<void> | undefined;
@@ -69,6 +71,7 @@ export class Client implements AsyncDisposable {
     this.#engine = new Engine(checked, options?.onWarning ?? warnOnConsole, tracing);
     this.#producers = new SharedProducers(this.#engine);
     this.kv = new Kv(this.#engine);
+    this.schedules = new Schedules(this.#engine);
   }
 
   /** Refers to a queue, which need not exist yet. The default codec is `json()`. */

@@ -35,8 +35,9 @@ function isUnspecified(type: string): boolean {
 }
 
 /**
- * JSON, the default codec. An integer beyond 2^53 - 1 is read as a `bigint`. `validate` gets each value as
- * it is read, or would be read after a write, and returns it or throws. Without it, `T` is not checked.
+ * JSON, the default codec. An integer that a `number` would round is read as a `bigint`. `validate` gets each
+ * value as it is read, or would be read after a write, and returns it or throws. Without it, `T` is not
+ * checked.
  */
 export function json<T = unknown>(validate?: (value: unknown) => T): Codec<T> {
   if (validate !== undefined) check.callback(validate, 'validate');
@@ -91,6 +92,32 @@ export function encode<T>(codec: Codec<T>, value: T): Uint8Array | string {
       cause,
     });
   }
+}
+
+/** @internal For results, progress and events. */
+export function encodeJson(value: unknown, what: string, bytesMax: number): string {
+  const encoded = encode(json(), value) as string;
+  const size = Buffer.byteLength(encoded);
+  if (size <= bytesMax) return encoded;
+  throw new EncodeError(`${what} has ${size} bytes of JSON; the limit is ${bytesMax}`, {
+    action: 'store the value elsewhere, and pass a reference to it',
+  });
+}
+
+/** @internal Adds a plain property, unless it cannot be decoded: then only reading that property fails. */
+export function withDecoded<O extends object, K extends string, T>(target: O, name: K, read: () => T) {
+  let property: PropertyDescriptor;
+  try {
+    property = { value: read(), writable: true };
+  } catch (error) {
+    property = {
+      get() {
+        throw error;
+      },
+    };
+  }
+  const described = { ...property, enumerable: true, configurable: true };
+  return Object.defineProperty(target, name, described) as O & Record<K, T>;
 }
 
 function accepts<T>(codec: Codec<T>, type: string): boolean {

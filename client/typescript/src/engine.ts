@@ -81,7 +81,7 @@ export class Engine {
     }
     const reply = await abortable(started[0], signal, () => started[1].abort());
     // A read has no unknown outcome. Using `this` here also keeps the engine from being collected meanwhile.
-    if (this.#isDestroyed && op === 'kv') throw closed('client');
+    if (this.#isDestroyed && (op === 'kv' || op === 'inspect')) throw closed('client');
     return parse(reply);
   }
 

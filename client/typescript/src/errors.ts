@@ -11,6 +11,7 @@ export interface QuorateErrorOptions {
   reason?: string;
   action?: string;
   retryable?: boolean;
+  backpressure?: boolean;
   details?: Readonly<Record<string, string>>;
   unmet?: Unmet;
   cause?: unknown;
@@ -26,6 +27,8 @@ export class QuorateError extends Error {
   readonly action: string;
   /** Whether the same call may succeed later. False if the outcome is unknown. */
   readonly retryable: boolean;
+  /** Whether a queue, a quota or the disk is full. A worker then waits, and counts no attempt. */
+  readonly backpressure: boolean;
   readonly details: Readonly<Record<string, string>>;
   /** Set with `PRECONDITION_FAILED`. */
   declare readonly unmet?: Unmet;
@@ -36,6 +39,7 @@ export class QuorateError extends Error {
     this.reason = options.reason ?? new.target.reason;
     this.action = options.action ?? '';
     this.retryable = options.retryable ?? false;
+    this.backpressure = options.backpressure ?? false;
     this.details = options.details ?? {};
     if (options.unmet) this.unmet = options.unmet;
   }

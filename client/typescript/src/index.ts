@@ -9,9 +9,18 @@ export type { Delivery, ExtendOptions } from './delivery';
 export * from './errors';
 export type { Job } from './job';
 export type { Kv, KvEntry, ReadOptions, WaitOptions } from './kv';
-export type { Message, MessageOptions } from './message';
-export type { Handler, HandlerResult, Middleware } from './middleware';
+export type { LogMessage, LogOptions } from './log';
+export type { Message, MessageOptions, StoredMessage } from './message';
+export type {
+  BatchHandler,
+  BatchMiddleware,
+  Handler,
+  HandlerResult,
+  Middleware,
+  ResultHandler,
+} from './middleware';
 export { Park, Retry, type RetryOptions, Snooze } from './outcome';
+export type { ParkedMessage, ParkedOptions, Selector } from './parked';
 export { PublishError } from './producer';
 export type {
   Producer,
@@ -23,8 +32,26 @@ export type {
 } from './producer';
 export type { Queue, RequestOptions } from './queue';
 export type { Receipt } from './receipt';
-export type { Filter, Forward, QueueSettings, Retain, Start, SubscriptionSettings } from './settings';
-export type { CreateSubscriptionOptions, Redriven, Stats, Subscription } from './subscription';
+export type { Schedule, ScheduleOptions, Schedules } from './schedules';
+export type {
+  Changes,
+  Filter,
+  Forward,
+  QueueChanges,
+  QueueSettings,
+  Retain,
+  Start,
+  SubscriptionSettings,
+} from './settings';
+export type { MessageFailure, MessageStatus, StatusOptions } from './status';
+export type {
+  CreateSubscriptionOptions,
+  DiscardOptions,
+  Redriven,
+  RedriveOptions,
+  Stats,
+  Subscription,
+} from './subscription';
 export type {
   CancelOptions,
   CodecOptions,
@@ -32,7 +59,8 @@ export type {
   LengthOptions,
   PutOptions,
   RouteOptions,
+  TakeParkedOptions,
   Transaction,
 } from './transaction';
 export type { CallOptions } from './waiting';
-export type { Worker, WorkerOptions } from './worker';
+export type { BatchWorkerOptions, Worker, WorkerOptions } from './worker';

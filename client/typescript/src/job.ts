@@ -1,9 +1,13 @@
-import type { Codec } from './codec';
+import * as check from './check';
+import { type Codec, encodeJson } from './codec';
 import type { Engine } from './engine';
 import { StaleLeaseError } from './errors';
 import { invalid } from './failure';
 import { type Incoming, Message } from './message';
 import { Transaction } from './transaction';
+import type { CallOptions } from './waiting';
+
+const PROGRESS_BYTES_MAX = 1024;
 
 /** A message given to a handler, whose result settles it. */
 export class Job<T = unknown> extends Message<T> {
@@ -12,6 +16,7 @@ export class Job<T = unknown> extends Message<T> {
   /** Created on demand, because it costs more than the rest of a job. */
   #controller: AbortController | undefined;
   #transactions: Transaction[] | undefined;
+  #isAcknowledged = false;
 
   /** @internal */
   constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>, engine: Engine, ids: [number, number]) {
@@ -20,7 +25,10 @@ export class Job<T = unknown> extends Message<T> {
     this.#ids = ids;
   }
 
-  /** Aborts when the lease is lost, or the timeout or grace period ends. The result is then ignored. */
+  /**
+   * Aborts when the message is cancelled, the lease is lost, or the timeout or grace period ends. The result
+   * is then ignored.
+   */
   get signal(): AbortSignal {
     return (this.#controller ??= new AbortController()).signal;
   }
@@ -40,15 +48,31 @@ export class Job<T = unknown> extends Message<T> {
     return this.transaction().reply(this, answer);
   }
 
-  /** @internal Middleware may go on after an exception; the transactions that it cut short are not forgotten. */
-  async run<R>(handler: (job: this) => R): Promise<Awaited<R>> {
+  /** A transaction that acknowledges the message with a result, for the handler to return. */
+  result(value: unknown): Transaction {
+    return this.transaction().result(this, value);
+  }
+
+  /** Reports up to 1 KiB of JSON, which `Queue.status` shows. See `keepStatus`. */
+  async progress(value: unknown, options?: CallOptions): Promise<void> {
+    const args = [...this.#ids, String(this.position), encodeJson(value, 'the progress', PROGRESS_BYTES_MAX)];
+    await this.#engine.call('progress', args, undefined, check.signalOf(options));
+  }
+
+  /** @internal */
+  override acknowledged(): void {
+    this.#isAcknowledged = true;
+  }
+
+  /** @internal Whether a returned value could be stored. */
+  get takesResult(): boolean {
+    return this.id !== undefined && !this.#isAcknowledged;
+  }
+
+  /** @internal Returns a function that drops the transactions started from now on. */
+  checkpoint(): () => void {
     const earlier = this.#transactions?.length ?? 0;
-    try {
-      return await handler(this);
-    } catch (error) {
-      this.#transactions?.splice(earlier);
-      throw error;
-    }
+    return () => void this.#transactions?.splice(earlier);
   }
 
   /** @internal Throws if acknowledging the message would lose steps. */
@@ -59,8 +83,8 @@ export class Job<T = unknown> extends Message<T> {
 
   /** @internal */
   cancel(): void {
-    const message = `the handler of message ${this.position} lost its lease or ran out of time`;
-    const action = 'stop working on the message; it will be delivered again';
+    const message = `the handler of message ${this.position} lost its lease, was cancelled or ran out of time`;
+    const action = 'stop working on the message; unless it was cancelled, it will be delivered again';
     (this.#controller ??= new AbortController()).abort(new StaleLeaseError(message, { action }));
   }
 

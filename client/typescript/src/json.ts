@@ -9,6 +9,8 @@ const MARK = randomUUID();
 const MARKED = new RegExp(`"${MARK}([^"]+)"`, 'g');
 /** A cycle is left to `JSON.stringify`, which explains it. */
 const DEPTH_MAX = 64;
+/** From here on, `JSON.stringify` writes an exponent, so no reader expects exact digits. */
+const EXPONENT_FROM = 1e21;
 
 /** Whether `JSON.stringify` is known to be right for the value. */
 function isSimple(value: unknown, depth: number): boolean {
@@ -64,8 +66,10 @@ function replace(this: Record<string, unknown>, key: string, value: unknown): un
       return MARK + value;
     case 'number':
       if (!Number.isFinite(value)) refuse(String(value), key);
-      // As plain digits, it would be read as an exact integer, and as another one.
-      return Math.abs(value) > Number.MAX_SAFE_INTEGER ? MARK + value.toExponential() : value;
+      // `JSON.stringify` pads the shortest digits with zeros, which may be another integer.
+      return Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < EXPONENT_FROM
+        ? MARK + BigInt(value)
+        : value;
     case 'object': {
       const original = this[key] as { toJSON?: unknown } | null;
       if (value === null) return isDate(original) ? refuse('invalid Date', key) : null;
@@ -106,7 +110,13 @@ function prints(literal: string, number: number): boolean {
   );
 }
 
-/** An integer outside the safe range becomes a `bigint`. Any other number that does not fit is an error. */
+function isExact(integer: string): boolean {
+  return (
+    Number.isSafeInteger(+integer) || (Number.isFinite(+integer) && BigInt(+integer) === BigInt(integer))
+  );
+}
+
+/** An integer that a `number` would round becomes a `bigint`. Any other such number is an error. */
 export function parse(text: string): unknown {
   const value: unknown = JSON.parse(text);
   if (!MAY_NOT_FIT.test(text)) return value;
@@ -114,7 +124,7 @@ export function parse(text: string): unknown {
   const marked = text.replace(TOKEN, (token) => {
     if (token === '"') isInString = !isInString;
     if (isInString || token === '"') return token;
-    if (!/[.eE]/.test(token)) return Number.isSafeInteger(+token) ? token : `"${MARK}${token}"`;
+    if (!/[.eE]/.test(token)) return isExact(token) ? token : `"${MARK}${token}"`;
     if (prints(token, +token)) return token;
     throw new RangeError('it has a number that JavaScript would round');
   });

@@ -1,5 +1,5 @@
 import * as check from './check';
-import { checkCodec, type Codec, decode, json } from './codec';
+import { checkCodec, type Codec, decode, json, withDecoded } from './codec';
 import type { Engine } from './engine';
 import type { Span } from './packer';
 import { printable } from './printable';
@@ -39,25 +39,11 @@ const waitOptions = check.shape<WaitOptions<unknown>>({
 });
 const putOptions = check.shape<PutOptions<unknown> & CallOptions>({ ...common, ttl: check.millis });
 
-/** An entry is plain data, unless its value cannot be decoded: only reading that value fails. */
 function entryOf<T>(stored: Page['entries'][number], data: Uint8Array, codec: Codec<T>): KvEntry<T> {
   const { key, value, version, expires_ms } = stored;
-  const rest = { version: BigInt(version), expiresAt: expires_ms ? new Date(expires_ms) : undefined };
-  try {
-    return printable({
-      key,
-      value: decode(codec, data.subarray(...value), `the value of "${key}"`),
-      ...rest,
-    });
-  } catch (error) {
-    return printable({
-      key,
-      get value(): T {
-        throw error;
-      },
-      ...rest,
-    });
-  }
+  const entry = { key, version: BigInt(version), expiresAt: expires_ms ? new Date(expires_ms) : undefined };
+  const read = () => decode(codec, data.subarray(...value), `the value of "${key}"`);
+  return printable(withDecoded(entry, 'value', read));
 }
 
 /** The namespace's key-value store. Reads are linearizable. For conditional writes, use a transaction. */

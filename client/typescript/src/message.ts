@@ -1,5 +1,5 @@
 import * as check from './check';
-import { type Codec, decode, encode } from './codec';
+import { type Codec, decode, encode, json } from './codec';
 import type { Engine } from './engine';
 import type { Packer, Span } from './packer';
 
@@ -36,7 +36,7 @@ const messageOptions = check.shape<MessageOptions>(messageChecks);
 
 /** @internal */
 export function outgoing<T>(
-  { tracing }: Engine,
+  { tracing }: Pick<Engine, 'tracing'>,
   packer: Packer,
   codec: Codec<T>,
   value: T,
@@ -67,6 +67,8 @@ export type Incoming = [
   headers: [string, string | Span][],
   priority: number,
 ];
+
+const EVENT = 'quorate-event';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
 export abstract class Message<T = unknown> {
@@ -103,6 +105,9 @@ export abstract class Message<T = unknown> {
 
   /** @internal Learns of an exception that is due to this message. */
   failed?(error: unknown): void;
+
+  /** @internal Learns that a committed transaction has acknowledged it. */
+  acknowledged?(): void;
 
   get position(): bigint {
     return BigInt(this.#fields[0]);
@@ -152,6 +157,17 @@ export abstract class Message<T = unknown> {
     return this.#fields[10];
   }
 
+  /** For a message from `Transaction.waitForEvent`: what was signalled, or `undefined` after the timeout. */
+  get event(): unknown {
+    const event = this.headers[EVENT];
+    return event === undefined ? undefined : decode(json(), Buffer.from(event), 'the event');
+  }
+
+  /** For a message from `Transaction.waitForEvent`: whether the timeout came first. */
+  get timedOut(): boolean {
+    return !this.#fields[9].some(([name]) => name === EVENT);
+  }
+
   #blob(blob: string | Span): string | Uint8Array {
     return typeof blob === 'string' ? blob : this.#data.subarray(...blob);
   }
@@ -168,5 +184,15 @@ export abstract class Message<T = unknown> {
     } catch {
       return { body: this.body, ...fields };
     }
+  }
+}
+
+/** A message that was read without a lease, and so cannot be settled. */
+export type StoredMessage<T = unknown> = Omit<Message<T>, 'token' | 'attempt'>;
+
+/** @internal */
+export class Unleased<T> extends Message<T> {
+  held(): never {
+    return check.expected('message', 'a Delivery or Job, which has a lease');
   }
 }

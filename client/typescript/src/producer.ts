@@ -41,6 +41,7 @@ export class PublishError extends QuorateError {
       action: cause?.action,
       details: cause?.details,
       retryable: results.every((result) => result instanceof QuorateError && result.retryable),
+      backpressure: cause?.backpressure,
       cause,
     });
     this.results = results;

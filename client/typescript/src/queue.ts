@@ -3,15 +3,18 @@ import * as check from './check';
 import { type Codec, decode, json } from './codec';
 import { Consumer, type ConsumerOptions } from './consumer';
 import type { Engine } from './engine';
+import { type LogMessage, type LogOptions, readLog } from './log';
 import { messageChecks, outgoing } from './message';
-import type { Handler } from './middleware';
+import type { BatchHandler, Handler, ResultHandler } from './middleware';
 import { Packer } from './packer';
+import { listParked, type ParkedMessage, type ParkedOptions } from './parked';
 import { Producer, type ProducerOptions, Publisher, type PublishOptions } from './producer';
-import { newQueue, type QueueSettings } from './settings';
+import { newQueue, type QueueChanges, queueChanges, type QueueSettings, type Start } from './settings';
 import type { SharedProducers } from './shared-producers';
+import { type MessageStatus, readStatus, type StatusOptions } from './status';
 import { type Stats, Subscription } from './subscription';
 import type { CallOptions } from './waiting';
-import { Worker, type WorkerOptions } from './worker';
+import { type BatchWorkerOptions, Worker, type WorkerOptions } from './worker';
 
 export interface RequestOptions<R> extends Omit<PublishOptions, 'ttl'> {
   /** Milliseconds to wait for the reply, and the request's time to live. Default: 30 seconds. */
@@ -58,6 +61,20 @@ export class Queue<T = unknown> extends Publisher<T> {
     );
   }
 
+  /** Changes the given settings, and keeps the others. Those of `subscription` change in a second step. */
+  async update(changes: QueueChanges & CallOptions): Promise<void> {
+    const packer = new Packer();
+    const { subscription, ...own } = queueChanges(changes, 'changes', packer);
+    const options = { signal: changes?.signal };
+    if (!subscription || Object.keys(own).length > 0) await this.#admin({ update_queue: own }, options);
+    if (!subscription) return;
+    await admin(this.#engine, this.name, 'default')(
+      { update_subscription: subscription },
+      options,
+      packer.data,
+    );
+  }
+
   async delete(options?: CallOptions): Promise<void> {
     await this.#admin('delete_queue', options);
   }
@@ -92,8 +109,55 @@ export class Queue<T = unknown> extends Publisher<T> {
   }
 
   /** Starts a worker. It parks the messages that it cannot decode. */
-  worker(handler: Handler<T>, options?: WorkerOptions): Worker {
-    return new Worker(this.#engine, this.name, this.codec, handler as Handler, options);
+  worker(handler: ResultHandler<T>, options?: WorkerOptions): Worker;
+  worker(handler: Handler<T>, options?: WorkerOptions): Worker;
+  worker(handler: ResultHandler<T>, options?: WorkerOptions): Worker {
+    const work = { isBatch: false, handler: handler as ResultHandler, options } as const;
+    return new Worker(this.#engine, this.name, this.codec, work);
+  }
+
+  /**
+   * Starts a worker whose handler gets several jobs at once. If a batch fails, its messages are handled again
+   * in batches of one, so that only the faulty ones count an attempt.
+   */
+  batchWorker(handler: BatchHandler<T>, options?: BatchWorkerOptions): Worker {
+    const work = { isBatch: true, handler: handler as BatchHandler, options } as const;
+    return new Worker(this.#engine, this.name, this.codec, work);
+  }
+
+  /** Where the latest message with this id stands; `undefined` if it is unknown. See `keepStatus`. */
+  status<R = unknown>(id: string, options?: StatusOptions): Promise<MessageStatus<R> | undefined> {
+    return readStatus(this.#engine, this.name, id, 0, options);
+  }
+
+  /**
+   * Like `status`, but waits until the message is done or parked. After `timeout` milliseconds it returns the
+   * status as it is. An unknown id returns at once. The subscription must have `keepStatus`.
+   */
+  wait<R = unknown>(
+    id: string,
+    timeout: number,
+    options?: StatusOptions,
+  ): Promise<MessageStatus<R> | undefined> {
+    return readStatus(this.#engine, this.name, id, timeout, options);
+  }
+
+  /**
+   * Cancels the message with this id in every subscription that has not finished with it, which aborts a
+   * running handler's `job.signal`. Returns false if there is no such message.
+   */
+  async cancel(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#admin({ cancel: check.nonEmpty(id, 'id') }, options);
+  }
+
+  /** Yields a subscription's parked messages, oldest first. */
+  parked(options?: ParkedOptions): AsyncIterableIterator<ParkedMessage<T>> {
+    return listParked(this.#engine, this.name, this.codec, options);
+  }
+
+  /** Yields the stored messages in order, without leasing them. `latest` counts from the first iteration. */
+  read(start: Start = 'earliest', options?: LogOptions): AsyncIterableIterator<LogMessage<T>> {
+    return readLog(this.#engine, this.name, this.codec, start, options);
   }
 
   /** Publishes a message and waits for its reply. After a `TimeoutError` it may have been handled. */

@@ -57,6 +57,26 @@ export interface SubscriptionSettings {
   onLag?: 'reject' | 'drop_oldest';
   filter?: Filter;
   forward?: Forward;
+  /** How long the status and result of a finished message with an id are kept. Default: not at all. */
+  keepStatus?: number;
+  /** The most deliveries per `ratePeriod`, across all consumers and workers. */
+  rate?: number;
+  /** Default: one second. */
+  ratePeriod?: number;
+  /** The most deliveries at once after an idle time. Default: those of 100 ms, and at least one. */
+  burst?: number;
+  /** The most leased messages, across all consumers and workers. */
+  maxConcurrency?: number;
+  /** The name of a header. `rate` and `maxConcurrency` then apply to each of its values. */
+  limitPer?: string;
+}
+
+/** The settings to change. `null` restores the default. `retain`, `filter` and `forward` change as a whole. */
+export type Changes<Settings> = { [Name in keyof Settings]?: Settings[Name] | null };
+
+export interface QueueChanges extends Changes<Omit<QueueSettings, 'subscription'>> {
+  /** Changes to the `default` subscription. */
+  subscription?: Changes<SubscriptionSettings>;
 }
 
 /** Selects the messages that a subscription delivers. */
@@ -101,13 +121,24 @@ const subscriptionChecks: Record<keyof SubscriptionSettings, check.Check> = {
   onLag: onFull,
   filter: shape<Filter>({ subject: string, headers: check.headers }),
   forward: shape<Forward>({ exhausted: string, parked: string, expired: string, dropped: string }),
+  keepStatus: millis,
+  rate: u32,
+  ratePeriod: millis,
+  burst: u32,
+  maxConcurrency: u32,
+  limitPer: string,
 };
 
 /** @internal */
 export const newSubscription = shape({ ...subscriptionChecks, start, signal: check.signal });
 
 /** @internal */
-export const newQueue = shape<QueueSettings & CallOptions>({
+export const subscriptionChanges = shape(
+  { ...subscriptionChecks, signal: check.signal },
+  Object.keys(subscriptionChecks),
+);
+
+const queueChecks = {
   ttl: millis,
   priorities: boolean,
   maxLength: count,
@@ -116,6 +147,21 @@ export const newQueue = shape<QueueSettings & CallOptions>({
   retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
   routes: check.strings,
   traceBytes: count,
+};
+
+/** @internal */
+export const queueChanges = shape<QueueChanges & CallOptions>(
+  {
+    ...queueChecks,
+    subscription: shape(subscriptionChecks, Object.keys(subscriptionChecks)),
+    signal: check.signal,
+  },
+  Object.keys(queueChecks),
+);
+
+/** @internal */
+export const newQueue = shape<QueueSettings & CallOptions>({
+  ...queueChecks,
   subscription: shape(subscriptionChecks),
   signal: check.signal,
 });

@@ -1,5 +1,6 @@
+import { diagnose } from './diagnosis';
 import type { Engine } from './engine';
-import { closed, type Failure, ignore, reasonOf, toError } from './failure';
+import { closed, type Failure, ignore, toError } from './failure';
 
 export type Lease = [position: string, token: string];
 
@@ -59,7 +60,7 @@ export class Settler {
       // Releasing it would count nothing, so it could crash its consumers for ever. If it has been settled
       // since, this has no effect.
       const [lease, error] = this.suspect;
-      this.settle(lease, { retry: { reason: reasonOf(error) } }).catch(ignore);
+      this.settle(lease, { retry: diagnose(error) }).catch(ignore);
     }
     this.#isClosed = true;
     this.flush();

@@ -2,8 +2,16 @@ import { admin, type Admin } from './admin';
 import * as check from './check';
 import type { Engine } from './engine';
 import { Packer } from './packer';
+import { type Selector, selector } from './parked';
 import { printable } from './printable';
-import { newSubscription, start as checkStart, type Start, type SubscriptionSettings } from './settings';
+import {
+  type Changes,
+  newSubscription,
+  start as checkStart,
+  type Start,
+  subscriptionChanges,
+  type SubscriptionSettings,
+} from './settings';
 import type { CallOptions } from './waiting';
 
 export interface CreateSubscriptionOptions extends SubscriptionSettings, CallOptions {
@@ -33,9 +41,22 @@ export interface Stats {
   readonly oldestAge: number;
 }
 
+export interface RedriveOptions extends Selector, CallOptions {
+  /** The most messages per second. Default: unlimited. */
+  perSecond?: number;
+}
+
+export interface DiscardOptions extends RedriveOptions {
+  /** Required if nothing else selects messages, so that an `undefined` key cannot discard them all. */
+  all?: boolean;
+}
+
+const redriveOptions = selector({ perSecond: check.u32 });
+const discardOptions = selector({ perSecond: check.u32, all: check.boolean });
+
 export interface Redriven {
   readonly messages: number;
-  /** Whether the cluster redrives more in the background. */
+  /** Whether the cluster goes on with more in the background. */
   readonly continues: boolean;
 }
 
@@ -67,6 +88,13 @@ export class Subscription {
     );
   }
 
+  /** Changes the given settings, and keeps the others. */
+  async update(changes: Changes<SubscriptionSettings> & CallOptions): Promise<void> {
+    const packer = new Packer();
+    const action = { update_subscription: subscriptionChanges(changes, 'changes', packer) };
+    await this.#admin(action, { signal: changes?.signal }, packer.data);
+  }
+
   async delete(options?: CallOptions): Promise<void> {
     await this.#admin('delete_subscription', options);
   }
@@ -85,9 +113,25 @@ export class Subscription {
     return BigInt(await this.#admin<string>({ seek: checkStart(to, 'to') }, options));
   }
 
-  /** Delivers the parked messages again. */
-  redrive(options?: CallOptions): Promise<Redriven> {
-    return this.#admin('redrive', options);
+  /** Delivers the selected parked messages again. */
+  redrive(options: RedriveOptions): Promise<Redriven>;
+  /** Delivers all parked messages again. */
+  redrive(options?: CallOptions): Promise<Redriven>;
+  redrive(options?: RedriveOptions): Promise<Redriven> {
+    return this.#unpark(false, options);
+  }
+
+  /** Removes the selected parked messages for good. */
+  discard(options: DiscardOptions): Promise<Redriven> {
+    return this.#unpark(true, options);
+  }
+
+  async #unpark(discard: boolean, options: DiscardOptions = {}): Promise<Redriven> {
+    const { which, isAll, data } = (discard ? discardOptions : redriveOptions)(options);
+    if (discard && isAll && !options.all)
+      check.expected('the messages to discard', 'selected, or `all: true`');
+    const unpark = { which, discard, per_second: options.perSecond ?? 0 };
+    return this.#admin({ unpark }, { signal: options.signal }, data);
   }
 
   async stats(options?: CallOptions): Promise<Stats> {

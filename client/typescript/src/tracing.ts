@@ -51,6 +51,14 @@ function isPassedOn(state: string | undefined): state is string {
   return !!state && Buffer.byteLength(state) <= STATE_BYTES_MAX;
 }
 
+function attributesOf(message: Message): object {
+  return {
+    'messaging.message.id': message.id,
+    'messaging.quorate.position': String(message.position),
+    'messaging.quorate.attempt': message.attempt,
+  };
+}
+
 export class Tracing {
   readonly #api: Api;
 
@@ -70,34 +78,41 @@ export class Tracing {
     return isPassedOn(state) ? [parent, ['tracestate', state]] : [parent];
   }
 
-  /** Runs `handle` in a consumer span. It returns the reason if the message failed. */
+  /**
+   * Runs `handle`, which returns the reason of a failure, in a consumer span. A batch has no single parent, so
+   * its span starts a trace and links to those of its messages.
+   */
   async consume(
     queue: string,
     subscription: string,
-    message: Message,
+    input: Message | Message[],
     handle: () => Promise<string | undefined>,
   ): Promise<void> {
-    const { trace, context, SpanKind, SpanStatusCode } = this.#api;
+    const { trace, context, ROOT_CONTEXT, SpanKind, SpanStatusCode } = this.#api;
     const attributes = {
       'messaging.system': 'quorate',
       'messaging.operation.name': 'process',
       'messaging.operation.type': 'process',
       'messaging.destination.name': queue,
       'messaging.destination.subscription.name': subscription,
-      'messaging.message.id': message.id,
-      'messaging.quorate.position': String(message.position),
-      'messaging.quorate.attempt': message.attempt,
+      ...(Array.isArray(input) ? { 'messaging.batch.message_count': input.length } : attributesOf(input)),
     };
-    const parent = this.#contextOf(message);
+    const parent = Array.isArray(input) ? ROOT_CONTEXT : this.#contextOf(input);
+    const links = Array.isArray(input) ? input.flatMap((message) => this.#linkTo(message)) : [];
     const span = trace
       .getTracer('@quorate/client')
-      .startSpan(`process ${queue}`, { kind: SpanKind.CONSUMER, attributes }, parent);
+      .startSpan(`process ${queue}`, { kind: SpanKind.CONSUMER, attributes, links }, parent);
     try {
       const reason = await context.with(trace.setSpan(parent, span), handle);
       if (reason !== undefined) span.setStatus({ code: SpanStatusCode.ERROR, message: reason });
     } finally {
       span.end();
     }
+  }
+
+  #linkTo(message: Message): object[] {
+    const context = this.#api.trace.getSpanContext(this.#contextOf(message));
+    return context ? [{ context, attributes: attributesOf(message) }] : [];
   }
 
   /** Starts from the root, so that a job never joins the trace that happened to start its worker. */

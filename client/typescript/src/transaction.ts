@@ -1,5 +1,5 @@
 import * as check from './check';
-import { checkCodec, type Codec, encode, json } from './codec';
+import { checkCodec, type Codec, encode, encodeJson, json } from './codec';
 import type { Engine } from './engine';
 import { QuorateError } from './errors';
 import { closed } from './failure';
@@ -34,6 +34,11 @@ export interface LengthOptions {
   subscription?: string;
 }
 
+export interface TakeParkedOptions {
+  /** Default: `default`. */
+  subscription?: string;
+}
+
 export interface Committed {
   /** A receipt for each message, and for each queue that a routed message reached. */
   readonly published: (Receipt & { readonly queue: string })[];
@@ -49,7 +54,17 @@ interface CommitReply {
 const putOptions = check.shape<PutOptions<unknown>>({ ttl: check.millis, codec: checkCodec });
 const routeOptions = check.shape<RouteOptions<unknown>>({ ...messageChecks, codec: checkCodec });
 const cancelOptions = check.shape<CancelOptions>({ ifDelayed: check.boolean });
-const lengthOptions = check.shape<LengthOptions>({ subscription: check.string });
+const inSubscription = check.shape<LengthOptions>({ subscription: check.string });
+
+const CHILDREN_MAX = 100_000;
+const RESULT_BYTES_MAX = 64 * 1024;
+const EVENT_BYTES_MAX = 4096;
+
+function named(which: bigint | string): object {
+  return typeof which === 'string'
+    ? { id: check.string(which, 'id') }
+    : { position: check.big(which, 'position') };
+}
 
 /** Steps that apply together or not at all. Commit it, or return it from a handler. */
 export class Transaction {
@@ -58,6 +73,7 @@ export class Transaction {
   readonly #packer = new Packer();
   #state: 'open' | 'sent' | 'committed' | 'abandoned' = 'open';
   #wasUsed = false;
+  readonly #acked: Message[] = [];
 
   /** @internal */
   constructor(engine: Engine) {
@@ -66,18 +82,61 @@ export class Transaction {
 
   /** If the transaction is rejected, the message can still be settled. */
   ack(message: Message): this {
-    return this.#add({ ack: this.#held(message) });
+    return this.#add({ ack: this.#held(message) }, message);
   }
 
   /** Acknowledges a request, and answers it with up to 64 KiB of JSON. */
   reply(message: Message, answer: unknown): this {
-    return this.#add({ reply: { to: this.#held(message), json: encode(json(), answer) } });
+    return this.#add({ reply: { to: this.#held(message), json: encode(json(), answer) } }, message);
+  }
+
+  /** Acknowledges a message with up to 64 KiB of JSON, which `Queue.status` shows. See `keepStatus`. */
+  result(message: Message, value: unknown): this {
+    const of = this.#held(message);
+    return this.#add({ result: { of, json: encodeJson(value, 'the result', RESULT_BYTES_MAX) } }, message);
   }
 
   publish<T, V extends T>(queue: Queue<T>, value: V, options?: MessageOptions): this {
-    const name = this.#name(queue);
-    const message = outgoing(this.#engine, this.#packer, queue.codec, value, options);
-    return this.#add({ publish: { queue: name, content_type: queue.codec.contentType, message } });
+    return this.#add({ publish: this.#outgoing(queue, value, options) });
+  }
+
+  /**
+   * Marks child `index`, from 0, of the fan-in `name` as done. The transaction that completes all `of`
+   * children publishes its message. A repeated child has no effect. The state is in the key `fan-in/NAME`.
+   */
+  fanIn<T, V extends T>(
+    name: string,
+    index: number,
+    of: number,
+    queue: Queue<T>,
+    value: V,
+    options?: MessageOptions,
+  ): this {
+    check.nonEmpty(name, 'name');
+    check.integer(1, CHILDREN_MAX)(of, 'the number of children');
+    check.integer(0, of - 1)(index, 'index');
+    return this.#add({ fan_in: { name, index, of, ...this.#outgoing(queue, value, options) } });
+  }
+
+  /**
+   * Publishes a message of up to 45 KiB once: when the event `name` is signalled, or else after `timeout`
+   * milliseconds. A signal of the last seven days counts. A name has one waiter, in the key `event/NAME`.
+   */
+  waitForEvent<T, V extends T>(
+    name: string,
+    timeout: number,
+    queue: Queue<T>,
+    value: V,
+    options?: Omit<MessageOptions, 'delay' | 'deliverAt'>,
+  ): this {
+    const wait = { name: check.nonEmpty(name, 'name'), timeout_ms: check.millis(timeout, 'timeout') };
+    return this.#add({ wait_for_event: { ...wait, ...this.#outgoing(queue, value, options) } });
+  }
+
+  /** Signals the event `name` with up to 4 KiB of JSON. Only the first signal counts. */
+  signal(name: string, value: unknown): this {
+    check.nonEmpty(name, 'name');
+    return this.#add({ signal: { name, json: encodeJson(value, 'the event', EVENT_BYTES_MAX) } });
   }
 
   /** Publishes to every queue with a route that matches the subject. */
@@ -101,13 +160,25 @@ export class Transaction {
 
   /** Removes a delayed message, given its position or its id. */
   cancel<T>(queue: Queue<T>, which: bigint | string, options?: CancelOptions): this {
-    const message =
-      typeof which === 'string'
-        ? { id: check.string(which, 'id') }
-        : { position: check.big(which, 'position') };
     return this.#add({
-      cancel: { queue: this.#name(queue), message, if_delayed: false, ...cancelOptions(options) },
+      cancel: {
+        queue: this.#name(queue),
+        message: named(which),
+        if_delayed: false,
+        ...cancelOptions(options),
+      },
     });
+  }
+
+  /** Cancels a message in any unfinished state, and revokes its leases. Without one, the commit fails. */
+  cancelUnfinished<T>(queue: Queue<T>, which: bigint | string): this {
+    return this.#add({ cancel_unfinished: { queue: this.#name(queue), message: named(which) } });
+  }
+
+  /** Removes a parked message, for example to publish a corrected one. If it is not parked, the commit fails. */
+  takeParked<T>(queue: Queue<T>, position: bigint, options?: TakeParkedOptions): this {
+    const of = { queue: this.#name(queue), subscription: '', ...inSubscription(options) };
+    return this.#add({ take_parked: { ...of, position: check.big(position, 'position') } });
   }
 
   /** Version `0n` requires the key to be absent. */
@@ -135,7 +206,7 @@ export class Transaction {
 
   /** Requires a subscription to have fewer unfinished messages than `length`. */
   requireLengthBelow<T>(queue: Queue<T>, length: number, options?: LengthOptions): this {
-    const of = { queue: this.#name(queue), subscription: '', ...lengthOptions(options) };
+    const of = { queue: this.#name(queue), subscription: '', ...inSubscription(options) };
     return this.#add({ require_length_below: { ...of, length: check.count(length, 'length') } });
   }
 
@@ -159,6 +230,7 @@ export class Transaction {
         signal,
       );
       this.#state = 'committed';
+      for (const message of this.#acked) message.acknowledged?.();
       const published = value.published.map((it) => printable({ ...it, position: BigInt(it.position) }));
       return printable({ published, versions: value.versions.map(BigInt) });
     } catch (error) {
@@ -191,10 +263,17 @@ export class Transaction {
     if (this.#state !== 'open') throw closed('transaction');
   }
 
-  #add(step: object): this {
+  #add(step: object, acked?: Message): this {
     this.#checkOpen();
     this.#steps.push(step);
+    if (acked) this.#acked.push(acked);
     return this;
+  }
+
+  #outgoing<T>(queue: Queue<T>, value: T, options?: MessageOptions): object {
+    const name = this.#name(queue);
+    const message = outgoing(this.#engine, this.#packer, queue.codec, value, options);
+    return { queue: name, content_type: queue.codec.contentType, message };
   }
 
   #held(message: Message): unknown {

@@ -1,14 +1,14 @@
 import * as check from './check';
 import type { Codec } from './codec';
 import { consumerChecks, type ConsumerOptions } from './consumer';
+import { diagnose } from './diagnosis';
 import type { Engine } from './engine';
-import { ClosedError, NoLeaderError, QuorateError } from './errors';
-import { ignore, reasonOf } from './failure';
+import { ClosedError } from './errors';
+import { ignore } from './failure';
 import { Job } from './job';
 import type { Incoming } from './message';
-import { checkMiddleware, type Handler, type Middleware, wrap } from './middleware';
-import { isOutcome, Park, Retry, settlement } from './outcome';
-import { Transaction } from './transaction';
+import { type BatchMiddleware, checkMiddleware, type Middleware, wrap } from './middleware';
+import { afterException, afterResult, ifUndecodable, type Verdict } from './verdict';
 import { abortable, type CallOptions, onAbort } from './waiting';
 
 export interface WorkerOptions extends ConsumerOptions {
@@ -22,11 +22,31 @@ export interface WorkerOptions extends ConsumerOptions {
   timeout?: number;
   /** The most handlers started per second. */
   rateLimit?: number;
+  /**
+   * What follows an unmet requirement. The default, `run_again`, counts an attempt only if the conflict repeats
+   * although nothing changed. `retry` always counts one.
+   */
+  onConflict?: 'run_again' | 'retry';
   /** Functions that wrap the handler. The first is the outermost. */
   middleware?: readonly Middleware[];
   /** Stops the worker, as `stop` does. */
   signal?: AbortSignal | undefined;
 }
+
+/** A batch worker handles one batch at a time, and its `rateLimit` counts batches. */
+export interface BatchWorkerOptions extends Omit<WorkerOptions, 'concurrency' | 'middleware'> {
+  /** The most messages in a batch, up to 512. Default 100. */
+  size?: number;
+  /** Milliseconds that a batch waits for more messages, up to a quarter of the lease. Default 0. */
+  linger?: number;
+  /** Functions that wrap the handler. The first is the outermost. */
+  middleware?: readonly BatchMiddleware[];
+}
+
+/** @internal */
+export type Work =
+  | { isBatch: false; handler: (job: Job) => unknown; options: WorkerOptions | undefined }
+  | { isBatch: true; handler: (jobs: Job[]) => unknown; options: BatchWorkerOptions | undefined };
 
 interface Events {
   cancelled: number[];
@@ -34,15 +54,40 @@ interface Events {
   warnings: string[];
 }
 
-const workerOptions = check.shape<WorkerOptions>({
+const commonChecks = {
   ...consumerChecks,
-  concurrency: check.integer(1, 32_768),
   prefetch: check.integer(0, 32_768),
   grace: check.millis,
   timeout: check.millis,
   rateLimit: check.integer(1, 1_000_000),
+  onConflict: check.oneOf('run_again', 'retry'),
   middleware: checkMiddleware,
+};
+const workerOptions = check.shape<WorkerOptions>({ ...commonChecks, concurrency: check.integer(1, 32_768) });
+const batchOptions = check.shape<BatchWorkerOptions>({
+  ...commonChecks,
+  size: check.integer(1, 512),
+  linger: check.millis,
 });
+
+function nativeOptions({ isBatch, options }: Work): object {
+  const {
+    on_conflict,
+    size = 100,
+    linger_ms = 0,
+    ...rest
+  } = (isBatch ? batchOptions : workerOptions)(options);
+  return { ...rest, retry_on_conflict: on_conflict === 'retry', batch: isBatch ? [size, linger_ms] : null };
+}
+
+function withMiddleware({ isBatch, handler, options }: Work): (jobs: Job[]) => unknown {
+  if (isBatch) {
+    const wrapped = options?.middleware?.reduceRight(wrap, handler) ?? handler;
+    return (jobs) => wrapped([...jobs]); // the handler may change its array
+  }
+  const wrapped = options?.middleware?.reduceRight(wrap, handler) ?? handler;
+  return (jobs) => wrapped(jobs[0]!);
+}
 
 /** Runs a handler for each message. A native thread extends the leases, even if the event loop is blocked. */
 export class Worker implements AsyncDisposable {
@@ -50,24 +95,21 @@ export class Worker implements AsyncDisposable {
   readonly done: Promise<void>;
   readonly #engine: Engine;
   readonly #id: number;
-  readonly #handler: Handler;
+  readonly #handler: (jobs: Job[]) => unknown;
+  readonly #isBatch: boolean;
   readonly #source: [queue: string, subscription: string];
-  readonly #running = new Map<number, Job>();
+  readonly #running = new Map<number, Job[]>();
 
   /** @internal */
-  constructor(
-    engine: Engine,
-    queue: string,
-    codec: Codec<unknown>,
-    handler: Handler,
-    options?: WorkerOptions,
-  ) {
-    check.callback(handler, 'handler');
-    const args = { id: engine.newId(), queue, ...workerOptions(options) };
+  constructor(engine: Engine, queue: string, codec: Codec<unknown>, work: Work) {
+    const { options } = work;
+    check.callback(work.handler, 'handler');
+    const args = { id: engine.newId(), queue, ...nativeOptions(work) };
     engine.workers.checkOpen();
     this.#engine = engine;
     this.#id = args.id;
-    this.#handler = options?.middleware?.reduceRight(wrap, handler) ?? handler;
+    this.#handler = withMiddleware(work);
+    this.#isBatch = work.isBatch;
     this.#source = [queue, options?.subscription || 'default'];
     this.done = options?.signal?.aborted ? Promise.resolve() : this.#run(args, codec, options?.signal);
   }
@@ -109,11 +151,16 @@ export class Worker implements AsyncDisposable {
         const { value, data } = engine.callNow<Events>('worker.take', id);
         for (const warning of value.warnings) engine.warn(warning);
         for (const number of value.cancelled) this.#cancel(number);
+        // The jobs of a batch share a number.
+        const calls = new Map<number, Job[]>();
         for (const [number, fields] of value.jobs) {
-          const job = new Job(fields, data, codec, engine, [id, number]);
-          const handle = () => this.#handle(number, job);
+          if (!calls.has(number)) calls.set(number, []);
+          calls.get(number)!.push(new Job(fields, data, codec, engine, [id, number]));
+        }
+        for (const [number, jobs] of calls) {
+          const [input, handle] = [this.#isBatch ? jobs : jobs[0]!, () => this.#handle(number, jobs)];
           // It fails only if the client was closed by force.
-          (engine.tracing?.consume(...this.#source, job, handle) ?? handle()).catch(ignore);
+          (engine.tracing?.consume(...this.#source, input, handle) ?? handle()).catch(ignore);
         }
       }
     } catch (error) {
@@ -122,56 +169,30 @@ export class Worker implements AsyncDisposable {
   }
 
   #cancel(number: number): void {
-    this.#running.get(number)?.cancel();
+    for (const job of this.#running.get(number) ?? []) job.cancel();
     this.#running.delete(number);
   }
 
   /** Returns the reason if the message failed. */
-  async #handle(number: number, job: Job): Promise<string | undefined> {
-    const handler = this.#handler;
-    const finish = (finished: object, data?: Buffer) =>
-      this.#engine.callNow('worker.finish', [this.#id, number, finished], data);
-    this.#running.set(number, job);
+  async #handle(number: number, jobs: Job[]): Promise<string | undefined> {
+    const engine = this.#engine;
+    const finish = ({ finished, data, reason }: Verdict) => {
+      engine.callNow('worker.finish', [this.#id, number, finished], data);
+      return reason;
+    };
+    this.#running.set(number, jobs);
     try {
-      const result: unknown = this.#parkUndecodable(job) ?? (await handler(job));
-      if (!this.#running.has(number)) return reasonOf(job.signal.reason);
-      // Acknowledging after `return error` or `return Retry` would lose the message.
-      if (result instanceof Error) throw result;
-      if (typeof result === 'function') check.expected("a handler's result", 'an instance, not a class');
-      const how = settlement(result);
-      if (!how) job.checkNothingForgotten(result);
-      if (result instanceof Transaction) finish(...result.handOver(this.#engine));
-      else finish({ settle: how ?? 'ack' });
-      return reasonOfOutcome(result);
+      const undecodable = ifUndecodable(engine, jobs);
+      if (undecodable) return finish(undecodable);
+      const result = await this.#handler(jobs);
+      if (!this.#running.has(number)) throw jobs[0]!.signal.reason;
+      return finish(afterResult(engine, jobs, result, this.#isBatch));
     } catch (thrown) {
-      if (this.#running.has(number)) finish(this.#afterException(job, thrown));
-      return isOutcome(thrown) ? reasonOfOutcome(thrown) : reasonOf(thrown);
+      return this.#running.has(number)
+        ? finish(afterException(engine, jobs, thrown))
+        : diagnose(thrown).reason;
     } finally {
       this.#running.delete(number);
     }
   }
-
-  #parkUndecodable(job: Job): Park | undefined {
-    try {
-      void job.value;
-      return undefined;
-    } catch (error) {
-      const reason = reasonOf(error);
-      this.#engine.warn(`${reason}; parking message ${job.position}`);
-      return new Park(reason);
-    }
-  }
-
-  #afterException(job: Job, thrown: unknown): object {
-    if (isOutcome(thrown)) return { settle: settlement(thrown) };
-    const reason = reasonOf(thrown);
-    const isConflict = thrown instanceof QuorateError && thrown.unmet?.kind === 'requirement';
-    if (isConflict || thrown instanceof NoLeaderError) return { again: reason };
-    this.#engine.warn(`the handler failed; retrying message ${job.position}: ${reason}`, thrown);
-    return { settle: settlement(new Retry({ reason })) };
-  }
-}
-
-function reasonOfOutcome(result: unknown): string | undefined {
-  return result instanceof Retry || result instanceof Park ? (result.reason ?? '') : undefined;
 }

@@ -11,8 +11,9 @@ const IMPORTS = `
     await queue.publish({ id: '1' });
     // @ts-expect-error
     client.transaction().publish(queue, {});
+    queue.worker(async (job) => job.value.id);
     // @ts-expect-error
-    queue.worker(async () => 'done');
+    for await (const stored of queue.read()) client.transaction().ack(stored);
     // @ts-expect-error
     void queue.engine;
     const { token, value } = await (await client.queue('q', text).consumer()).receive();
@@ -30,7 +31,7 @@ const COMPARE = `
 export async function checkProject(project: string) {
   const guide = readFileSync(`${root}/../../docs/typescript.md`, 'utf8');
   const examples = Array.from(guide.matchAll(/^```ts\n(.*?)\n```/gms), (match) => match[1]!);
-  assert.equal(examples.length, 3);
+  assert.equal(examples.length, 6);
   assert.ok(examples[0]!.split('\n').length <= 10);
   examples.push(readFileSync(`${root}/examples/order-saga.ts`, 'utf8'));
   const files = new Map([

@@ -10,7 +10,7 @@ export const root = join(__dirname, '../..');
 export const quorate = process.env.QUORATE_BIN ?? 'quorate';
 
 // The developer's own cluster and credentials must stay out of the tests.
-for (const name of ['ENDPOINT', 'TOKEN_FILE', 'CA_CERT', 'CLIENT_CERT', 'CLIENT_KEY']) {
+for (const name of ['ENDPOINT', 'NAMESPACE', 'TOKEN_FILE', 'CA_CERT', 'CLIENT_CERT', 'CLIENT_KEY']) {
   delete process.env[`QUORATE_${name}`];
 }
 process.setMaxListeners(30);
@@ -40,10 +40,13 @@ export async function startCluster(...flags: string[]) {
     ['dev', '--nodes', '1', '--port-base', '0', '--data-dir', folder, ...flags],
     folder,
   );
+  let endpoints = '';
   for await (const line of createInterface(child.stdout)) {
-    if (!line.startsWith('ready ')) continue;
+    if (line.startsWith('ready ')) endpoints = line.slice('ready '.length);
+    const http = /health and metrics at (\S+)/.exec(line)?.[1];
+    if (!http) continue;
     (child.stdout as Socket).unref();
-    return { endpoints: line.slice('ready '.length), folder, child };
+    return { endpoints, http, folder, child };
   }
   throw new Error('the server ended before it was ready');
 }

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
+import type { TestContext } from 'node:test';
 import * as otel from '@opentelemetry/api';
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks';
 import {
@@ -75,13 +76,18 @@ test('middleware can run a failed handler again', async (t) => {
   assert.equal((await client.kv.get(queue.name))?.value, 2);
 });
 
-test('a trace follows every publish into a consumer span', async (t) => {
+function recordSpans(t: TestContext) {
   const exporter = new InMemorySpanExporter();
   const provider = new BasicTracerProvider();
   provider.addSpanProcessor(new SimpleSpanProcessor(exporter));
   otel.trace.setGlobalTracerProvider(provider);
   otel.context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
   t.after(() => [otel.trace, otel.context].forEach((api) => api.disable()));
+  return exporter;
+}
+
+test('a trace follows every publish into a consumer span', async (t) => {
+  const exporter = recordSpans(t);
   const client = await connect(t, { openTelemetry: otel, onWarning() {} });
   const queue = client.queue<string>('traced');
   await queue.create({ routes: ['traced.>'], subscription: { maxAttempts: 1 } });
@@ -122,4 +128,32 @@ test('a trace follows every publish into a consumer span', async (t) => {
     ],
   );
   assert.throws(() => new Client({ openTelemetry: {} }), ConfigError);
+});
+
+test("a batch's span links to its messages, and a schedule joins no trace", async (t) => {
+  const exporter = recordSpans(t);
+  const client = await connect(t, { openTelemetry: otel });
+  const queue = client.queue((await setUp(t)).queue.name);
+  const parents = ['a', 'b'].map((it) => ({ traceId: it.repeat(32), spanId: it.repeat(16), traceFlags: 1 }));
+  for (const parent of parents) {
+    await otel.context.with(otel.trace.setSpanContext(otel.ROOT_CONTEXT, parent), async () => {
+      await queue.publish(1);
+      assert.deepEqual((await client.schedules.put(queue.name, '0 0 29 2 *', queue, 1)).message.headers, {});
+    });
+  }
+  await queue.publish(1);
+  let active: string | undefined;
+  queue.batchWorker(() => (active = otel.trace.getActiveSpan()?.spanContext().spanId), {
+    size: 3,
+    linger: 5000,
+  });
+  const span = await eventually(() => exporter.getFinishedSpans()[0] ?? assert.fail());
+  assert.deepEqual(
+    [span.spanContext().spanId, span.parentSpanId, span.attributes['messaging.batch.message_count']],
+    [active, undefined, 3],
+  );
+  assert.deepEqual(
+    span.links.map((link) => link.context.traceId),
+    parents.map((it) => it.traceId),
+  );
 });

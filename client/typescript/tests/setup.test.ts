@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import {
   Client,
   ConfigError,
@@ -8,8 +9,8 @@ import {
   UnknownQueueError,
   UnknownSubscriptionError,
 } from '@quorate/client';
-import { root } from './server';
-import { connect, setUp, test, untilStats } from './support';
+import { cluster, quorate, root, run } from './server';
+import { assertStats, connect, setUp, test, untilStats } from './support';
 
 test('queues are created, limited, purged and deleted', async (t) => {
   const settings = {
@@ -69,6 +70,58 @@ test('subscriptions filter, pause, seek and forward', async (t) => {
   assert.deepEqual([await audit.seek('latest'), await audit.seek(new Date(1000))], [4n, 1n]);
   await audit.delete();
   await assert.rejects(audit.stats(), UnknownSubscriptionError);
+});
+
+test('an update changes only what it names, and null restores the default', async (t) => {
+  const subscription = { maxAttempts: 3, lease: 9000, filter: { headers: { a: Buffer.of(255) } } };
+  const { queue } = await setUp(t, { maxLength: 1, ttl: 600_000, subscription });
+  await queue.update({ maxLength: 2, ttl: undefined, subscription: { maxAttempts: 4 } });
+  const changed = { ...subscription, maxAttempts: 4 };
+  assert.equal(await queue.create({ maxLength: 2, ttl: 600_000, subscription: changed }), false);
+  await queue.update({ ttl: null });
+  await queue.subscription().update({ lease: null, filter: { subject: 'a', headers: { b: 'c' } } });
+  const filter = { subject: 'a', headers: { b: 'c' } };
+  assert.equal(await queue.create({ maxLength: 2, subscription: { maxAttempts: 4, filter } }), false);
+  await assert.rejects(queue.update({ maxLenght: 1 } as never), ConfigError);
+  await assert.rejects(queue.update({ subscription: null } as never), ConfigError);
+  await assert.rejects(queue.subscription('none').update({ lease: 5000 }), UnknownSubscriptionError);
+});
+
+test('limits hold across consumers, for each tenant', async (t) => {
+  const { queue } = await setUp<string>(t, { subscription: { maxConcurrency: 1, limitPer: 'tenant' } });
+  const hourly = queue.subscription('hourly');
+  await hourly.create({ rate: 1, ratePeriod: 3_600_000, burst: 3 });
+  await queue.publishMany(['a', 'a', 'a', 'b', 'b'], { each: (tenant) => ({ headers: { tenant } }) });
+  for (const subscription of ['default', 'default', 'hourly', 'hourly'])
+    await queue.consumer({ subscription });
+  await Promise.all([untilStats(queue, { leased: 2 }), untilStats(hourly, { leased: 3 })]);
+  await sleep(100);
+  await Promise.all([assertStats(queue, { leased: 2 }), assertStats(hourly, { leased: 3 })]);
+  await queue.update({ subscription: { maxConcurrency: 2 } });
+  await hourly.update({ rate: null });
+  await Promise.all([untilStats(queue, { leased: 4 }), untilStats(hourly, { leased: 5 })]);
+});
+
+test('QUORATE_NAMESPACE applies unless the options name a namespace or a cluster', async (t) => {
+  const env = { QUORATE_ENDPOINT: (await cluster()).endpoints };
+  await run(quorate, ['namespace', 'create', 'staging'], root, env);
+  const program = `
+    import { Client } from '@quorate/client';
+    await new Client().queue('env-implied').create();
+    await new Client({ namespace: 'default' }).queue('env-named').create();
+    await new Client({ endpoints: process.env.QUORATE_ENDPOINT }).queue('env-elsewhere').create();`;
+  await run(process.execPath, ['--input-type=module', '-e', program], root, {
+    ...env,
+    QUORATE_NAMESPACE: 'staging',
+  });
+  assert.deepEqual(await (await connect(t, { namespace: 'staging' })).listQueues(), ['env-implied']);
+  const inDefault = (await (await connect(t)).listQueues()).filter((name) => name.startsWith('env-'));
+  assert.deepEqual(inDefault.sort(), ['env-elsewhere', 'env-named']);
+});
+
+test('a client that is given the HTTP port says so', async (t) => {
+  const client = await connect(t, { endpoints: `http://${(await cluster()).http}`, timeout: 2000 });
+  await assert.rejects(client.listQueues(), /is it the HTTP port\?/);
 });
 
 test('invalid client options are refused', () => {

@@ -59,6 +59,12 @@ export async function drain<T>(queue: Queue<T>): Promise<T[]> {
   return values;
 }
 
+export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const all = [];
+  for await (const item of items) all.push(item);
+  return all;
+}
+
 /** Returns a function that lists how many messages each native call of an operation had. */
 export function spyOnCalls(t: TestContext, op: string): () => number[] {
   const engine: { call(op: string, args: [number, unknown[]]): unknown } =

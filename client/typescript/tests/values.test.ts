@@ -20,7 +20,10 @@ function nested(leaf: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> {
 const exact = fc.oneof(
   fc.double({ noNaN: true, noDefaultInfinity: true }).map((n) => n + 0), // -0 is written as 0
   fc.bigInt({ min: 2n ** 53n, max: 2n ** 64n }).map(Number),
-  fc.bigInt({ min: 2n ** 53n }).chain((n) => fc.constantFrom(n, -n)),
+  fc
+    .bigInt({ min: 2n ** 53n })
+    .filter((n) => BigInt(Number(n)) !== n)
+    .chain((n) => fc.constantFrom(n, -n)),
   fc.maxSafeInteger(),
   fc.string({ unit: 'binary' }),
   fc.constantFrom(null, true, '\\', '": 12345678901234567890, "', '\\ud800', ' 1e999'),
@@ -49,6 +52,19 @@ test('JSON gives a value back equal, or refuses it', () => {
   for (const property of [isKept, isRefused]) fc.assert(property, { numRuns: 1000 });
 });
 
+test('a large whole number is written as its exact digits, which integer fields accept', () => {
+  const nanoseconds = 1_798_765_432_123 * 1e6;
+  assert.equal(
+    codec.encode([nanoseconds, -1e18, 1e21]),
+    `[${BigInt(nanoseconds)},-1000000000000000000,1e+21]`,
+  );
+  const isExact = fc.property(fc.bigInt({ min: -(2n ** 69n), max: 2n ** 69n }).map(Number), (n) => {
+    assert.equal(codec.encode(n), String(BigInt(n)));
+    assert.equal(roundTrip(n), n);
+  });
+  fc.assert(isExact, { numRuns: 1000 });
+});
+
 test('JSON keeps the usual conversions', () => {
   class Order {
     id = 5n;
@@ -59,7 +75,9 @@ test('JSON keeps the usual conversions', () => {
 });
 
 test("another program's number is read exactly, or not at all", () => {
-  assert.deepEqual(read('[9007199254740991,\n-9007199254740992]'), [2 ** 53 - 1, -(2n ** 53n)]);
+  assert.deepEqual(read('[9007199254740991,\n-9007199254740993]'), [2 ** 53 - 1, -(2n ** 53n) - 1n]);
+  assert.deepEqual(read(`[${2n ** 53n},${-(2n ** 63n)},${10n ** 22n}]`), [2 ** 53, -(2 ** 63), 1e22]);
+  assert.equal(read(String(10n ** 400n)), 10n ** 400n);
   assert.deepEqual(read('[0.10000000000000001,1.50000000000000000000,0e999,1E3]'), [0.1, 1.5, 0, 1000]);
   for (const body of ['1e400', '-1e-400', '9007199254740993.0', '{"a":12345678901234567.89}']) {
     assert.throws(() => read(body), /would round/, body);
@@ -93,6 +111,58 @@ test('every write path keeps or refuses a value', async (t) => {
   assert.deepEqual(await drain(queue), Array(5).fill(values));
   assert.deepEqual((await client.kv.get(queue.name))?.value, values);
   assert.deepEqual(await echo.request(values), values);
+});
+
+test('results, progress, events, continuations and schedules keep or refuse a value', async (t) => {
+  const { client, queue, warnings } = await setUp<unknown>(t, { subscription: { keepStatus: 60_000 } });
+  const next = client.queue((await setUp(t)).queue.name);
+  const values = fc.sample(good, 20).filter((it) => Buffer.byteLength(codec.encode(it)) <= 1024);
+  const name = (n: number) => `${queue.name}-${n}`;
+  const schedule = (value: unknown) => client.schedules.put(queue.name, '0 0 29 2 *', next, value);
+  for (const value of lossy) {
+    assert.throws(() => client.transaction().signal('a', value), EncodeError);
+    assert.throws(() => client.transaction().fanIn('a', 0, 1, next, value), EncodeError);
+    assert.throws(() => client.transaction().waitForEvent('a', 1, next, value), EncodeError);
+    await assert.rejects(schedule(value), EncodeError);
+  }
+  queue.worker(async (job) => {
+    if (job.id === 'lossy') {
+      for (const value of lossy) {
+        assert.throws(() => job.result(value), EncodeError);
+        await assert.rejects(job.progress(value), EncodeError);
+      }
+      return 'refused';
+    }
+    await job.progress(job.value);
+    assert.deepEqual((await queue.status(job.id!))?.progress, job.value);
+    return job.position % 2n ? job.value : job.result(job.value);
+  });
+  await queue.publish(0, { id: 'lossy' });
+  await queue.publishMany(values, { each: (_, n) => ({ id: name(n) }) });
+  assert.equal((await queue.wait('lossy', 30_000))?.result, 'refused');
+  for (const [n, value] of values.entries()) {
+    assert.deepEqual((await queue.wait(name(n), 30_000))?.result, value);
+  }
+  const [waits, signals] = [client.transaction().fanIn(queue.name, 0, 1, next, values), client.transaction()];
+  for (const [n, value] of values.entries()) {
+    waits.waitForEvent(name(n), 600_000, next, value);
+    signals.signal(name(n), value);
+  }
+  await waits.commit();
+  await signals.commit();
+  const consumer = await next.consumer();
+  assert.deepEqual((await consumer.receive()).value, values);
+  for (let n = 0; n < values.length; n++) {
+    const { id, value, event, timedOut } = await consumer.receive();
+    const sent = values[Number(id!.split('-').at(-1))];
+    assert.deepEqual([value, event, timedOut], [sent, sent, false]);
+  }
+  await schedule(values);
+  assert.deepEqual(
+    (await client.schedules.list()).find((it) => it.name === queue.name)?.message.value,
+    values,
+  );
+  assert.deepEqual(warnings, []);
 });
 
 test('a validator checks a write as its reader will see it', async (t) => {

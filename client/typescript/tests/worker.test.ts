@@ -38,7 +38,7 @@ test("a handler's result settles its message", async (t) => {
   await queue.publishMany(Object.keys(first));
   await client.queue(queue.name, text).publish('not JSON');
   queue.worker(({ value, attempt }) => {
-    if ((attempts[value] ??= []).push(attempt) === 1) return first[value]!() as never;
+    if ((attempts[value] ??= []).push(attempt) === 1) return first[value]!();
   });
   await untilStats(queue, { acknowledged: 11, parked: 4 });
   assert.deepEqual(attempts, {

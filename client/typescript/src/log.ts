@@ -1,0 +1,58 @@
+// Reads a queue as a log.
+import * as check from './check';
+import type { Codec } from './codec';
+import type { Engine } from './engine';
+import { NoLeaderError, TimeoutError } from './errors';
+import { type Incoming, type StoredMessage, Unleased } from './message';
+import { start as checkStart, type Start } from './settings';
+import type { CallOptions } from './waiting';
+
+export interface LogOptions extends CallOptions {
+  /** Waits for new messages, also through outages, instead of ending after the last one. */
+  follow?: boolean;
+}
+
+export interface LogMessage<T = unknown> extends StoredMessage<T> {
+  /** The positions since the previous message that are no longer stored. */
+  readonly missing: readonly (readonly [first: bigint, last: bigint])[];
+}
+
+interface Page {
+  messages: { message: Incoming; missing: [start: string, end: string][] }[];
+  next: string | null;
+}
+
+const PAGE_MESSAGES = 1000;
+const WAIT_MS = 20_000;
+const logOptions = check.shape<LogOptions>({ follow: check.boolean, signal: check.signal });
+
+/** @internal */
+export async function* readLog<T>(
+  engine: Engine,
+  queue: string,
+  codec: Codec<T>,
+  start: Start,
+  options?: LogOptions,
+): AsyncIterableIterator<LogMessage<T>> {
+  const { follow } = logOptions(options);
+  const log = { start: checkStart(start, 'start'), count: PAGE_MESSAGES, wait_ms: follow ? WAIT_MS : null };
+  for (;;) {
+    let page;
+    try {
+      page = await engine.call<Page>('inspect', [queue, '', { log }], undefined, options?.signal);
+    } catch (error) {
+      options?.signal?.throwIfAborted();
+      if (!follow || !(error instanceof NoLeaderError || error instanceof TimeoutError)) throw error;
+      engine.warn(`the reader keeps reconnecting: ${error.message}`);
+      continue;
+    }
+    const { messages, next } = page.value;
+    if (messages.length === 0 && !follow) return;
+    for (const { message, missing: gaps } of messages) {
+      options?.signal?.throwIfAborted();
+      const missing = gaps.map(([first, end]) => [BigInt(first), BigInt(end) - 1n] as const);
+      yield Object.assign(new Unleased(message, page.data, codec), { missing });
+    }
+    if (next !== null) log.start = { position: next };
+  }
+}

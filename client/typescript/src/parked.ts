@@ -1,0 +1,83 @@
+// Selects and lists parked messages.
+import * as check from './check';
+import type { Codec } from './codec';
+import type { Engine } from './engine';
+import { type Incoming, type StoredMessage, Unleased } from './message';
+import { Packer } from './packer';
+import type { Filter } from './settings';
+import { failuresOf, type FailuresReply, type MessageFailure } from './status';
+import type { CallOptions } from './waiting';
+
+/** Selects the parked messages that match all of its fields. */
+export interface Selector extends Filter {
+  /** The first position. */
+  from?: bigint;
+  /** The last position, inclusive. */
+  to?: bigint;
+  key?: string | Uint8Array;
+}
+
+export interface ParkedOptions extends Selector, CallOptions {
+  /** Default: `default`. */
+  subscription?: string;
+}
+
+export interface ParkedMessage<T = unknown> extends StoredMessage<T> {
+  readonly attempt: number;
+  /** The last eight that had a reason, oldest first. */
+  readonly failures: readonly MessageFailure[];
+  /** Whether it is parked only because an earlier message with its key is. */
+  readonly withKey: boolean;
+}
+
+interface Page {
+  messages: { message: Incoming; with_key: boolean; failures: FailuresReply }[];
+  next: string;
+}
+
+// The server takes position 0 and an empty key or subject to select everything.
+const selectorChecks: Record<keyof Selector, check.Check> = {
+  from: check.big,
+  to: (value, name) => (value === 0n ? check.expected(name, 'at least 1n') : check.big(value, name)),
+  key: (value, name, packer) =>
+    (value as string | null)?.length === 0
+      ? check.expected(name, 'non-empty')
+      : check.blob(value, name, packer),
+  subject: check.nonEmpty,
+  headers: check.headers,
+};
+
+/** @internal Checks options that have a selector among others, and converts the selector. */
+export function selector(others: Record<string, check.Check>) {
+  const shape = check.shape({ ...selectorChecks, ...others, signal: check.signal });
+  return (options: unknown) => {
+    const packer = new Packer();
+    const { from, to, key, subject, headers = [] } = shape(options, 'options', packer);
+    const filter = subject || (headers as unknown[]).length > 0 ? { subject, headers } : undefined;
+    const which = { from_position: from, to_position: to, key, filter };
+    const isAll = (from ?? '0') === '0' && !to && !key && !filter;
+    return { which, isAll, data: packer.data };
+  };
+}
+
+const parkedOptions = selector({ subscription: check.string });
+
+/** @internal */
+export async function* listParked<T>(
+  engine: Engine,
+  queue: string,
+  codec: Codec<T>,
+  options?: ParkedOptions,
+): AsyncIterableIterator<ParkedMessage<T>> {
+  const { which, data: given } = parkedOptions(options);
+  let from = '0';
+  do {
+    const args = [queue, options?.subscription ?? 'default', { parked: { which, from } }];
+    const { value, data } = await engine.call<Page>('inspect', args, given, options?.signal);
+    for (const { message, with_key: withKey, failures } of value.messages) {
+      options?.signal?.throwIfAborted();
+      yield Object.assign(new Unleased(message, data, codec), { withKey, failures: failuresOf(failures) });
+    }
+    from = value.next;
+  } while (from !== '0');
+}

@@ -1,0 +1,78 @@
+// Turns what a handler returned or threw into what the addon does with its messages.
+import * as check from './check';
+import { diagnose } from './diagnosis';
+import type { Engine } from './engine';
+import { EncodeError, NoLeaderError, QuorateError } from './errors';
+import { isError } from './failure';
+import type { Job } from './job';
+import { isOutcome, Park, Retry, settlement } from './outcome';
+import { Transaction } from './transaction';
+
+export interface Verdict {
+  finished: object;
+  data?: Buffer;
+  /** Set if the handler failed. */
+  reason?: string;
+}
+
+const ACK: Verdict = { finished: { settle: 'ack' } };
+
+/** The addon then hands over the messages of the batch one by one, so that only the faulty ones fail. */
+function split(reason: string): Verdict {
+  return { finished: { again: reason }, reason };
+}
+
+function ofOutcome(outcome: unknown): Verdict {
+  const reason = outcome instanceof Retry || outcome instanceof Park ? (outcome.reason ?? '') : undefined;
+  return { finished: { settle: settlement(outcome) }, reason };
+}
+
+function ofTransaction(engine: Engine, transaction: Transaction): Verdict {
+  const [finished, data] = transaction.handOver(engine);
+  return { finished, data };
+}
+
+export function ifUndecodable(engine: Engine, jobs: Job[]): Verdict | undefined {
+  try {
+    for (const job of jobs) void job.value;
+    return undefined;
+  } catch (error) {
+    const { reason, stack } = diagnose(error);
+    if (jobs.length > 1) return split(reason);
+    engine.warn(`${reason}; parking message ${jobs[0]!.position}`);
+    return { finished: { settle: { park: { reason, stack } } }, reason };
+  }
+}
+
+/** Throws if the result is a failure. */
+export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatch: boolean): Verdict {
+  // Acknowledging after `return error` or `return Retry` would lose the message.
+  if (isError(result)) throw result;
+  if (typeof result === 'function') check.expected("a handler's result", 'an instance, not a class');
+  if (settlement(result)) return ofOutcome(result);
+  for (const job of jobs) job.checkNothingForgotten(result);
+  if (result instanceof Transaction) return ofTransaction(engine, result);
+  const job = jobs[0]!;
+  if (result === undefined || isBatch || !job.takesResult) return ACK;
+  try {
+    return ofTransaction(engine, job.result(result));
+  } catch (error) {
+    if (!(error instanceof EncodeError)) throw error;
+    // The work is done, and must not be repeated.
+    engine.warn(`acknowledging message ${job.position} without its result: ${error.message}`);
+    return ACK;
+  }
+}
+
+export function afterException(engine: Engine, jobs: Job[], thrown: unknown): Verdict {
+  if (isOutcome(thrown)) return ofOutcome(thrown);
+  const { reason, stack } = diagnose(thrown);
+  if (thrown instanceof QuorateError) {
+    if (thrown.backpressure) return { finished: { backpressure: reason }, reason };
+    if (thrown.unmet?.kind === 'requirement') return { finished: { conflict: thrown.message }, reason };
+    if (thrown instanceof NoLeaderError) return { finished: { again: reason }, reason };
+  }
+  if (jobs.length > 1) return split(reason);
+  engine.warn(`the handler failed; retrying message ${jobs[0]!.position}: ${reason}`, thrown);
+  return { finished: { settle: { retry: { reason, stack } } }, reason };
+}
