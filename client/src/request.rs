@@ -99,7 +99,7 @@ impl Transaction {
     /// lease is stale or a reply already exists. A message that expects no reply is only acknowledged, and so
     /// is one that names a key outside `reply/`.
     pub fn reply<T>(self, delivery: &Delivery<T>, answer: &impl Serialize) -> Self {
-        let acked = self.ack(delivery);
+        let acked = if self.acks(delivery) { self } else { self.ack(delivery) };
         match delivery.reply_to() {
             Some(key) => acked.require_absent(key).put_json_for(key, answer, Some(KEPT)),
             None => acked,

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Client, Error, QueueSettings, Reason, SubscriptionOptions, SubscriptionSettings};
+use quorate_client::{
+    Client, Error, QueueSettings, Reason, Refusal, SubscriptionOptions, SubscriptionSettings, Subscriptions,
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -57,6 +59,50 @@ pub(crate) async fn subscription(
         }
         return if options == old { Ok(()) } else { subs.set_options(name, &options).await };
     }
+}
+
+/// Sets the options that came with a create, unless the subscription already has others.
+pub(crate) async fn on_create(
+    subs: &Subscriptions,
+    name: &str,
+    wanted: &SubscriptionOptions,
+    reason: Reason,
+) -> Result<(), Error> {
+    if *wanted == SubscriptionOptions::default() {
+        return Ok(());
+    }
+    let current = subs.options().await?.remove(name).unwrap_or_default();
+    if current == SubscriptionOptions::default() {
+        return subs.set_options(name, wanted).await;
+    }
+    let period = if wanted.rate_period.is_zero() && wanted.rate > 0 {
+        Duration::from_secs(1)
+    } else {
+        wanted.rate_period
+    };
+    let differs = [
+        ("keep_status", ms(wanted.keep_status) != ms(current.keep_status)),
+        ("rate", wanted.rate != current.rate),
+        ("rate_period", ms(period) != ms(current.rate_period)),
+        ("burst", wanted.burst != 0 && wanted.burst != current.burst),
+        ("max_concurrency", wanted.max_concurrency != current.max_concurrency),
+        ("limit_per", wanted.limit_per != current.limit_per),
+    ];
+    let names = Vec::from_iter(differs.into_iter().filter_map(|(name, differs)| differs.then_some(name)));
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Refused(Refusal {
+        reason,
+        message: format!(
+            "subscription {name:?} already exists with different settings ({})",
+            names.join(", ")
+        ),
+        action: "update it instead".into(),
+        retry: false,
+        details: [("subscription", name)].into_iter().collect(),
+        unmet: None,
+    }))
 }
 
 fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {

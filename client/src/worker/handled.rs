@@ -114,7 +114,11 @@ impl Error {
     /// Whether a queue, a quota or the disk is full, or a [`Transaction::require_length_below`] is not met.
     /// Nothing was applied, and the same request succeeds once there is room.
     pub fn is_backpressure(&self) -> bool {
-        let Self::Refused(refusal) = self else { return false };
+        let refusal = match self {
+            Self::Refused(refusal) => refusal,
+            Self::Behind { cause } => return cause.is_backpressure(),
+            _ => return false,
+        };
         matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace)
             || refusal.details.get(LENGTH_BELOW.0) == Some(LENGTH_BELOW.1)
     }

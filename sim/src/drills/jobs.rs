@@ -55,15 +55,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 let leader = stage.leader()?;
                 stage.world.crash(leader, Loss::Unsynced);
             }
-            ..12 => {
-                stage.world.kill_client(OPERATOR);
-                stage.world.start_client(OPERATOR);
-            }
+            ..12 => stage.world.start_client(OPERATOR), // drops the workers without a word, and starts new ones
             _ => {}
         }
     }
     stage.world.kill_client(OPERATOR);
-    let fired = stage.ask("count the continuations", async |client| client.queues().stat("albums", "").await)?;
+    let fired =
+        stage.ask("count the continuations", async |client| client.queues().stat("albums", "").await)?;
     if fired.last_position != 1 {
         return Err(format!("the fan-in published {} messages", fired.last_position));
     }
@@ -73,7 +71,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 
 async fn prepare(client: Client) -> Result<(), Error> {
     let (lease, backoff) = (Some(ms(2000)), Some((ms(100), ms(100))));
-    let default_subscription = SubscriptionSettings { lease, backoff, max_deaths: Some(1000), ..Default::default() };
+    let default_subscription =
+        SubscriptionSettings { lease, backoff, max_deaths: Some(1000), ..Default::default() };
     let traced = QueueSettings { trace_bytes: Some(1 << 20), ..QueueSettings::default() };
     client.queues().create("albums", NewQueue::default()).await?;
     client.queues().create("photos", default_subscription.clone()).await?;
@@ -104,9 +103,15 @@ impl History {
     async fn work(self: Rc<Self>, client: Client) {
         let worker = |queue| client.queue::<u32>(queue).worker().concurrency(4).session_timeout(ms(1000));
         let albums = client.queue::<u32>("albums");
-        let child = |job: Job<u32>| std::future::ready(job.transaction().fan_in("a", (job.value, CHILDREN), &albums, 0));
+        let child = |job: Job<u32>| {
+            std::future::ready(job.transaction().fan_in("a", (job.value, CHILDREN), &albums, 0))
+        };
         let job = |job: Job<u32>| {
-            self.attempts.borrow_mut().entry(job.value).and_modify(|most| *most = job.attempt.max(*most)).or_insert(job.attempt);
+            self.attempts
+                .borrow_mut()
+                .entry(job.value)
+                .and_modify(|most| *most = job.attempt.max(*most))
+                .or_insert(job.attempt);
             handle(job)
         };
         join4(
@@ -122,7 +127,9 @@ impl History {
     async fn cancel(&self, client: &Client) -> Result<(), Error> {
         let begun = Vec::from_iter(self.attempts.borrow().keys().copied().filter(|n| n % 5 == 2));
         for n in begun {
-            if self.cancels_sent.borrow_mut().insert(n) && client.queue::<u32>("jobs").cancel(&n.to_string()).await? {
+            if self.cancels_sent.borrow_mut().insert(n)
+                && client.queue::<u32>("jobs").cancel(&n.to_string()).await?
+            {
                 self.cancels_confirmed.borrow_mut().insert(n);
             }
         }
@@ -131,7 +138,8 @@ impl History {
 
     async fn observe(&self, client: &Client) -> Result<(), Error> {
         for n in 0..JOBS {
-            let (attempt, was_cancelled) = (self.attempts.borrow().get(&n).copied(), self.cancels_confirmed.borrow().contains(&n));
+            let (attempt, was_cancelled) =
+                (self.attempts.borrow().get(&n).copied(), self.cancels_confirmed.borrow().contains(&n));
             let status = client.queue::<u32>("jobs").status(&n.to_string()).await?;
             let earlier = self.outcomes.borrow().get(&n).cloned();
             let is_right = status.as_ref().is_some_and(|status| {
@@ -143,7 +151,8 @@ impl History {
                 let seen = format!("attempt {attempt:?}, cancelled: {was_cancelled}, earlier: {earlier:?}");
                 self.contradiction.replace(Some(format!("job {n} has the status {status:?}, after {seen}")));
             }
-            let ended = status.filter(|status| matches!(status.state, MessageState::Done | MessageState::Parked));
+            let ended =
+                status.filter(|status| matches!(status.state, MessageState::Done | MessageState::Parked));
             self.outcomes.borrow_mut().extend(ended.map(|status| (n, status)));
             sleep(ms(20)).await;
         }
@@ -171,7 +180,9 @@ fn check_outcomes(stage: &mut Stage, history: &History) -> Outcome {
             _ => false,
         };
         if !is_right {
-            return Err(format!("job {n} has the status {status:?}, but its handler committed {committed:?}"));
+            return Err(format!(
+                "job {n} has the status {status:?}, but its handler committed {committed:?}"
+            ));
         }
     }
     Ok(())
@@ -192,7 +203,8 @@ fn check_rate(stage: &mut Stage, tenant: u32) -> Outcome {
         return Err(format!("the trace has only {} leases of tenant {tenant}", times.len()));
     }
     for (first, from_ms) in times.iter().enumerate() {
-        let is_over = |(count, to_ms): &(u64, &u64)| *count > u64::from(BURST) + (*to_ms - from_ms) / INTERVAL_MS;
+        let is_over =
+            |(count, to_ms): &(u64, &u64)| *count > u64::from(BURST) + (*to_ms - from_ms) / INTERVAL_MS;
         if let Some((count, to_ms)) = (1..).zip(&times[first..]).find(is_over) {
             return Err(format!("tenant {tenant} got {count} deliveries in {} ms", to_ms - from_ms));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_client::{NewQueue, QueueStat, Selector, SubscriptionOptions, Unparked};
+use quorate_client::{NewQueue, QueueStat, Reason, Selector, Unparked};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -54,12 +54,6 @@ pub(super) async fn run(
     data: Bytes,
 ) -> Answer {
     let (queues, subs) = (state.client.queues(), state.client.subscriptions(&queue));
-    let (state, subs) = (&state, &subs);
-    let set_options =
-        async |name: &str, options: SubscriptionOptions| match options == SubscriptionOptions::default() {
-            true => Ok(()),
-            false => subs.set_options(name, &options).await,
-        };
     let value: Value = match action {
         Action::ListQueues => queues.list().await?.into_iter().map(|queue| queue.name).collect(),
         Action::CreateQueue { settings, subscription } => {
@@ -67,7 +61,7 @@ pub(super) async fn run(
             let new =
                 NewQueue { settings: settings.into(), default_subscription: subscription.settings(&data)? };
             let created = queues.create(&queue, new).await?.created;
-            set_options("default", options).await?;
+            update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
             created.into()
         }
         Action::DeleteQueue => queues.delete(&queue).await?.into(),
@@ -76,7 +70,7 @@ pub(super) async fn run(
         Action::CreateSubscription { settings, start } => {
             let options = settings.options();
             let created = subs.create(&sub, &settings.settings(&data)?, start.into()).await?.created;
-            set_options(&sub, options).await?;
+            update::on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;
             created.into()
         }
         Action::DeleteSubscription => subs.delete(&sub).await?.into(),

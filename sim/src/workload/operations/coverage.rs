@@ -13,9 +13,9 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Scrub", &["upkeep"]),
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
-    ("rpc Diagnose", &[]), // no part of the state: in `drills/`
-    ("rpc Recover", &[]),  // loses what was acknowledged: in `drills/`
-    ("rpc Occupy", &[]),   // no part of the state: the gateway calls it in `drills/amqp`
+    ("rpc Diagnose", &[]),   // no part of the state: in `drills/`
+    ("rpc Recover", &[]),    // loses what was acknowledged: in `drills/`
+    ("rpc Occupy", &[]),     // no part of the state: the gateway calls it in `drills/amqp`
     ("rpc SetOptions", &[]), // in `drills/jobs.rs`, like the next two
     ("rpc MessageStatus", &[]),
     ("Op::SetSubOptions", &[]),
