@@ -16,8 +16,11 @@ def pytest_addoption(parser):
 
 def pytest_generate_tests(metafunc):
     if "language" in metafunc.fixturenames:
-        every = [pytest.param(it, marks=[pytest.mark.full] if it == "asyncio" else []) for it in LANGUAGES]
-        metafunc.parametrize("language", metafunc.config.getoption("driver") or every)
+        left_out = [it for mark in metafunc.definition.iter_markers("without") for it in mark.args]
+        chosen = metafunc.config.getoption("driver")
+        marks = {} if chosen else {"asyncio": pytest.mark.full}
+        names = [it for it in chosen or LANGUAGES if it not in left_out]
+        metafunc.parametrize("language", [pytest.param(it, marks=marks.get(it, ())) for it in names])
 
 
 @pytest.fixture(scope="session")

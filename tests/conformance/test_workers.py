@@ -1,25 +1,12 @@
-"""Workers, the outcomes of their handlers, and replies."""
+"""Workers, replies and fan-in."""
 
 import signal
 import time
 
 import pytest
-from harness.common import HOUR_MS, PATIENCE, pick
-from harness.driver import fails, publish, put, require
+from harness.common import PATIENCE, pick
+from harness.driver import LANGUAGES, fails, fan_in
 from harness.queue import Queue
-
-
-def test_the_result_of_a_handler_settles_its_message(cluster, client):
-    queue = Queue(cluster).fill(4)
-    client.worker(queue, concurrency=1)
-    client.finish(client.job())
-    client.finish(client.job(), "retry", after_ms=HOUR_MS, reason="busy")
-    client.finish(client.job(), "snooze", after_ms=HOUR_MS)
-    client.finish(client.job(), "park", reason="invalid")
-    queue.reaches(acknowledged=1, retrying=2, parked=1)
-    assert queue.progress(2) == ("retrying", 2, ["busy"])
-    assert queue.progress(3) == ("retrying", 1, [])
-    assert queue.progress(4) == ("parked", 1, ["invalid"])
 
 
 def test_a_message_that_keeps_failing_is_parked_with_its_reasons(cluster, client):
@@ -33,17 +20,6 @@ def test_a_message_that_keeps_failing_is_parked_with_its_reasons(cluster, client
     assert "€€€" in second
 
 
-def test_a_conflict_runs_the_handler_again_without_an_attempt(cluster, client):
-    source, target = Queue(cluster, max_attempts=1).fill(1), Queue(cluster)
-    client.worker(source)
-    for version in (7, 0):
-        steps = [require(source.name, version), publish(target, version), put(source.name, "done")]
-        assert client.finish(client.job(), "commit", steps=steps)["attempt"] == 1
-    source.reaches(acknowledged=1, failed=0)
-    assert target.values() == [0]
-    assert cluster.entries(source.name)[source.name]["value"] == "done"
-
-
 def test_concurrency_and_prefetch_bound_a_worker(cluster, client):
     queue = Queue(cluster).fill(10)
     client.worker(queue, concurrency=3, prefetch=2)
@@ -53,18 +29,6 @@ def test_concurrency_and_prefetch_bound_a_worker(cluster, client):
     assert client.job()["value"] == 4
     queue.reaches(acknowledged=1, leased=5)
     assert client.jobs.empty()
-
-
-def test_a_handler_is_cancelled_when_its_lease_is_lost(cluster, client):
-    queue = Queue(cluster).fill(1)
-    client.worker(queue)
-    lost = client.job()
-    queue.revoke()
-    assert client.take(client.cancelled) == lost["token"]
-    again = client.job()
-    queue.has(leased=1)
-    client.finish(again)
-    queue.reaches(length=0)
 
 
 def test_a_request_gets_the_reply_of_the_attempt_that_succeeds(cluster, client, start):
@@ -82,6 +46,38 @@ def test_an_unanswered_request_times_out_and_expires(cluster, client):
     with fails("TIMEOUT"):
         client.call("request", queue=queue.name, value=1, wait_ms=100)
     queue.reaches(published=1, length=0)
+
+
+def test_a_fan_in_of_children_in_all_languages_fires_once(cluster, start):
+    share, sources = 4, {start(language): Queue(cluster) for language in LANGUAGES}
+    of = share * len(sources) + 1
+
+    def complete(target, children):
+        """Each worker gets its list of children. They all run before the first one commits."""
+        for worker, indexes in children.items():
+            sources[worker].add(*({"json": index} for index in indexes))
+        jobs = [(worker, worker.job()) for worker, indexes in children.items() for _ in indexes]
+        for worker, job in sorted(jobs, key=lambda it: it[1]["value"]):
+            step = fan_in(target.name, job["value"], of, target, "all done")
+            worker.begin("finish", token=job["token"], outcome="commit", steps=[step])
+        for worker, _ in jobs:
+            worker.answer()
+        for worker in children:
+            sources[worker].reaches(length=0, failed=0)
+
+    for worker, source in sources.items():
+        worker.worker(source, concurrency=share)
+    shares = {worker: range(first, of - 1, len(sources)) for first, worker in enumerate(sources)}
+    # The last child completes in each language alone, and then in all of them at once.
+    for last in [*([worker] for worker in sources), sources]:
+        target = Queue(cluster)
+        complete(target, shares)
+        complete(target, {worker: [0] for worker in sources})
+        assert target.values() == []
+        complete(target, {worker: [of - 1] for worker in last})
+        assert target.values() == ["all done"]
+        complete(target, {worker: [0, of - 1] for worker in sources})
+        assert target.values() == ["all done"]
 
 
 @pytest.mark.full

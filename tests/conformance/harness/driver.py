@@ -65,6 +65,10 @@ def require(key, version):
     return {"op": "require", "key": key, "version": version}
 
 
+def fan_in(name, index, of, queue, value):
+    return publish(queue, value) | {"op": "fan_in", "key": name, "index": index, "of": of}
+
+
 def ack(delivery):
     return {"op": "ack", "token": delivery["token"]}
 

@@ -41,6 +41,13 @@ class Queue:
         [found] = self.http("GET", f"/messages/{position}")["subscriptions"]
         return found["state"], found.get("attempt"), [it["reason"] for it in found.get("failures", [])]
 
+    def keep_statuses(self):
+        self.http("PUT", "/subscriptions/default/options", {"keep_status_ms": HOUR_MS})
+        return self
+
+    def status(self, id):
+        return self.http("GET", f"/ids/{id}")
+
     def stats(self):
         return self.http("GET", "/subscriptions/default")["stats"]
 

@@ -7,8 +7,8 @@ import sys
 import threading
 import time
 from base64 import b64decode, b64encode
+from collections.abc import Sequence
 from concurrent.futures import Future
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -16,6 +16,13 @@ import quorate
 
 IS_ASYNC = "--asyncio" in sys.argv
 output = threading.Lock()
+
+
+class HandlerError(Exception):
+    pass
+
+
+ODD = {"error": HandlerError("returned"), "function": print, "class": quorate.Retry, "nan": float("nan")}
 
 
 def emit(**line):
@@ -26,6 +33,15 @@ def emit(**line):
 async def done(result):
     """The two APIs differ only in whether results are awaited."""
     return await result if inspect.isawaitable(result) else result
+
+
+def blocking(coroutine):
+    """Nothing suspends, so the blocking client runs without an event loop, as it does for its users."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return stop.value
+    raise RuntimeError("the blocking client has suspended")
 
 
 def options(given, *names):
@@ -42,6 +58,10 @@ def describe(message):
     return fields(
         message, "position", "token", "attempt", "value", "id", "key", "subject", "headers", "priority"
     )
+
+
+def only(given):
+    return given[0] if isinstance(given, Sequence) else given
 
 
 def failure(error):
@@ -103,18 +123,22 @@ class Driver:
             case "request":
                 return await done(queue.request(command["value"], timeout=command["wait_ms"] / 1000))
             case "worker":
-                handler = self.remote_async if IS_ASYNC else self.remote
-                if "saga_next" in command:
-                    handler = partial(self.saga_step, command["saga_next"])
-                queue.worker(**options(command, "concurrency", "prefetch", "session_timeout"))(
-                    handler
-                ).start()
+                self.worker(queue, command).start()
             case "finish":
                 self.jobs.pop(command["token"]).set_result(command)
             case "close":
                 await done(self.client.close())
             case other:
                 raise ValueError(f"unknown command {other}")
+
+    def worker(self, queue, command):
+        settings = options(command, "prefetch", "session_timeout", "timeout", "on_conflict")
+        handler = self.remote_async if IS_ASYNC else self.remote
+        if "saga_next" in command:
+            handler = partial(self.saga_step, command["saga_next"])
+        if command.get("batch"):
+            return queue.batch_worker(1, **settings)(handler)
+        return queue.worker(concurrency=command["concurrency"], **settings)(handler)
 
     async def publish(self, to, batch):
         try:
@@ -145,6 +169,10 @@ class Driver:
             "put": lambda step: tx.put(step["key"], b64decode(step["value"])),
             "delete": lambda step: tx.delete(step["key"]),
             "require": lambda step: tx.require_version(step["key"], step["version"]),
+            "require_length_below": lambda step: tx.require_length_below(self.queue(step), step["length"]),
+            "fan_in": lambda step: tx.fan_in(
+                step["key"], step["index"], step["of"], self.queue(step), message(step["message"])
+            ),
         }
         for step in steps:
             add[step["op"]](step)
@@ -155,35 +183,57 @@ class Driver:
         emit(job=describe(job))
         return finish
 
-    def remote(self, job):
+    def remote(self, given):
+        job = only(given)
         finish = self.announce(job)
         while not finish.done():
             if job.wait_cancelled(0.01):
                 return emit(cancelled=job.token)
         time.sleep(finish.result().get("work_ms", 0) / 1000)
-        return self.outcome(job, finish.result())
+        return blocking(self.outcome(job, finish.result()))
 
-    async def remote_async(self, job):
+    async def remote_async(self, given):
+        job = only(given)
         try:
             command = await asyncio.wrap_future(self.announce(job))
         except asyncio.CancelledError:
             emit(cancelled=job.token)
             raise
         await asyncio.sleep(command.get("work_ms", 0) / 1000)
-        return self.outcome(job, command)
+        return await self.outcome(job, command)
 
-    def outcome(self, job, command):
+    async def outcome(self, job, command):
+        if "progress" in command:
+            await done(job.progress(command["progress"]))
+        tx = self.build(job.transaction(), command["steps"]) if "steps" in command else None
         match command["outcome"]:
-            case "ack":
+            case "ack" | "forget":
                 return None
             case "fail":
-                raise RuntimeError(command["reason"])
+                cause = ValueError(command["cause"]) if "cause" in command else None
+                raise HandlerError(command["reason"]) from cause
+            case "crash":
+                sys.exit(command["reason"])
             case "reply":
                 return job.reply(command["value"])
+            case "result":
+                return job.result(command["value"])
+            case "return":
+                return command["value"]
+            case "return_odd":
+                return ODD[command["kind"]]
             case "commit":
-                return self.build(job.transaction(), command["steps"])
+                return tx
+            case "commit_inside":
+                await done(tx.commit())
+                return None
+            case "abandon":
+                return tx.abandon()
         kind = {"retry": quorate.Retry, "snooze": quorate.Snooze, "park": quorate.Park}[command["outcome"]]
-        return kind(**options(command, "after", "reason"))
+        outcome = kind(**options(command, "after", "reason"))
+        if command.get("throw"):
+            raise outcome
+        return outcome
 
     def saga_step(self, following, job):
         """The saga uses the blocking client."""
@@ -211,6 +261,4 @@ async def main():
 if IS_ASYNC:
     asyncio.run(main())
 else:
-    # Nothing suspends, so the blocking client runs without an event loop, as it does for its users.
-    with suppress(StopIteration):
-        main().send(None)
+    blocking(main())

@@ -4,13 +4,16 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import * as quorate from '../../../../client/typescript/dist/index.js';
+import { parse, stringify } from './exact-json.mjs';
 
 let client, producer, consumer;
 const held = new Map();
 const jobs = new Map();
 
-const emit = (line) =>
-  console.log(JSON.stringify(line, (_, it) => (typeof it === 'bigint' ? Number(it) : it)));
+class HandlerError extends Error {}
+const ODD = { error: new HandlerError('returned'), function: () => {}, class: quorate.Retry, nan: NaN };
+
+const emit = (line) => console.log(stringify(line));
 const pick = (from, ...names) => Object.fromEntries(names.map((name) => [name, from[name]]));
 const mapValues = (from, map) => Object.fromEntries(Object.entries(from).map(([key, it]) => [key, map(it)]));
 const toBase64 = (data = '') => Buffer.from(data).toString('base64');
@@ -47,6 +50,9 @@ function addStep(tx, step) {
     put: () => tx.put(step.key, fromBase64(step.value), { codec: quorate.bytes }),
     delete: () => tx.delete(step.key),
     require: () => tx.requireVersion(step.key, BigInt(step.version)),
+    require_length_below: () => tx.requireLengthBelow(queueOf(step), step.length),
+    fan_in: () =>
+      tx.fanIn(step.key, step.index, step.of, queueOf(step), step.message.value, optionsOf(step.message)),
   }[step.op]();
 }
 
@@ -58,15 +64,28 @@ async function remote(job) {
   });
   if (!command) return emit({ cancelled: job.token });
   await sleep(command.work_ms ?? 0);
-  if (command.outcome === 'fail') throw new Error(command.reason);
-  return {
+  if ('progress' in command) await job.progress(command.progress);
+  if (command.outcome === 'fail') {
+    throw new HandlerError(command.reason, command.cause && { cause: new RangeError(command.cause) });
+  }
+  const tx = command.steps?.reduce(addStep, job.transaction());
+  const result = await {
     ack: () => undefined,
     retry: () => new quorate.Retry({ after: command.after_ms, reason: command.reason }),
     snooze: () => new quorate.Snooze(command.after_ms),
     park: () => new quorate.Park(command.reason),
+    crash: () => Promise.reject(command.reason),
     reply: () => job.reply(command.value),
-    commit: () => command.steps.reduce(addStep, job.transaction()),
+    result: () => job.result(command.value),
+    return: () => command.value,
+    return_odd: () => ODD[command.kind],
+    commit: () => tx,
+    commit_inside: async () => void (await tx.commit()),
+    forget: () => undefined,
+    abandon: () => tx.abandon(),
   }[command.outcome]();
+  if (command.throw) throw result;
+  return result;
 }
 
 async function sagaStep(next, job) {
@@ -133,10 +152,14 @@ const commands = {
   request: (command) => queueOf(command).request(command.value, { timeout: command.wait_ms }),
   worker(command) {
     const options = {
-      ...pick(command, 'concurrency', 'prefetch'),
+      prefetch: command.prefetch,
       sessionTimeout: command.session_timeout_ms,
+      timeout: command.timeout_ms,
+      onConflict: command.on_conflict,
     };
-    queueOf(command).worker(command.saga_next ? (job) => sagaStep(command.saga_next, job) : remote, options);
+    const handler = command.saga_next ? (job) => sagaStep(command.saga_next, job) : remote;
+    if (command.batch) queueOf(command).batchWorker(([job]) => handler(job), { ...options, size: 1 });
+    else queueOf(command).worker(handler, { ...options, concurrency: command.concurrency });
   },
   finish: (command) => jobs.get(command.token)(command),
   close: () => client.close(),
@@ -146,7 +169,7 @@ const run = async (command) => ({ ok: (await commands[command.op](command)) ?? n
 
 for await (const line of createInterface({ input: process.stdin })) {
   if (client) {
-    emit(await run(JSON.parse(line)).catch(failure));
+    emit(await run(parse(line)).catch(failure));
   } else {
     const { timeout_ms: timeout, ...options } = JSON.parse(line);
     client = new quorate.Client({ ...options, timeout });
