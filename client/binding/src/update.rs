@@ -83,7 +83,7 @@ pub(crate) async fn on_create(
     let differs = [
         ("keep_status", ms(wanted.keep_status) != ms(current.keep_status)),
         ("rate", wanted.rate != current.rate),
-        ("rate_period", ms(period) != ms(current.rate_period)),
+        ("rate_period", current.rate > 0 && ms(period) != ms(current.rate_period)),
         ("burst", wanted.burst != 0 && wanted.burst != current.burst),
         ("max_concurrency", wanted.max_concurrency != current.max_concurrency),
         ("limit_per", wanted.limit_per != current.limit_per),

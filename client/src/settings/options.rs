@@ -3,6 +3,10 @@
 use std::time::Duration;
 
 use quorate_proto::v1;
+use quorate_terms::limits::{NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, TTL_MS_MAX};
+
+use super::DeliveryOrder;
+use crate::error::Error;
 
 /// Options of a subscription; see [`Subscriptions::set_options`](crate::Subscriptions::set_options). The
 /// cluster enforces the limits across all consumers.
@@ -63,6 +67,32 @@ impl SubscriptionOptions {
     #[must_use]
     pub fn limit_per(self, header: impl Into<String>) -> Self {
         Self { limit_per: header.into(), ..self }
+    }
+
+    /// Checks what the server would refuse, so that a subscription is not created without its options.
+    ///
+    /// # Errors
+    /// [`Error::Config`], which names the option.
+    pub fn validate(&self, order: DeliveryOrder) -> Result<(), Error> {
+        let v1::SubscriptionOptions { keep_status_ms, rate, rate_period_ms, burst, .. } = self.to_wire();
+        let problem = match &*self.limit_per {
+            _ if keep_status_ms > TTL_MS_MAX => "keep_status must be at most 10 years".into(),
+            _ if rate.max(burst) > RATE_MAX => format!("rate and burst must be at most {RATE_MAX}"),
+            _ if rate_period_ms > RATE_PERIOD_MS_MAX => "rate_period must be at most 31 days".into(),
+            _ if rate == 0 && (burst != 0 || rate_period_ms != 0) => {
+                "burst and rate_period require a rate".into()
+            }
+            "" => return Ok(()),
+            header if header.len() > NAME_BYTES_MAX => {
+                format!("limit_per must be at most {NAME_BYTES_MAX} bytes")
+            }
+            _ if order == DeliveryOrder::Total => "limit_per cannot be combined with total order".into(),
+            _ if rate == 0 && self.max_concurrency == 0 => {
+                "limit_per requires a rate or max_concurrency".into()
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::Config(problem))
     }
 
     pub(crate) fn to_wire(&self) -> v1::SubscriptionOptions {

@@ -60,6 +60,7 @@ pub(super) async fn run(
             let options = subscription.options();
             let new =
                 NewQueue { settings: settings.into(), default_subscription: subscription.settings(&data)? };
+            options.validate(new.default_subscription.order)?;
             let created = queues.create(&queue, new).await?.created;
             update::on_create(&subs, "default", &options, Reason::QueueExists).await?;
             created.into()
@@ -68,8 +69,9 @@ pub(super) async fn run(
         Action::Purge => queues.purge(&queue).await?.into(),
         Action::ListSubscriptions => subs.list().await?.into_iter().map(|sub| sub.name).collect(),
         Action::CreateSubscription { settings, start } => {
-            let options = settings.options();
-            let created = subs.create(&sub, &settings.settings(&data)?, start.into()).await?.created;
+            let (options, settings) = (settings.options(), settings.settings(&data)?);
+            options.validate(settings.order)?;
+            let created = subs.create(&sub, &settings, start.into()).await?.created;
             update::on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;
             created.into()
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -47,6 +48,10 @@ impl Drop for Running {
 impl Open {
     pub(super) fn job(&self, number: u64, position: u64) -> Option<Job<Bytes>> {
         self.jobs.lock().running.get(&number)?.0.iter().find(|job| job.position == position).cloned()
+    }
+
+    fn is_auto_ack(&self, number: u64) -> bool {
+        self.jobs.lock().running.get(&number).is_some_and(|(batch, _)| batch[0].lease_left() == Duration::MAX)
     }
 
     async fn handle(self: Arc<Self>, batch: Vec<Job<Bytes>>) -> Handled {
@@ -168,6 +173,10 @@ pub(super) fn finish(state: &State, (id, number, finished): (u64, u64, Finished)
     };
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
+        // With auto-ack the message is done already, so there is nowhere to put a result.
+        Finished::Commit(steps) if matches!(steps[..], [Step::Result { .. }]) && open.is_auto_ack(number) => {
+            ().into()
+        }
         Finished::Commit(steps) => transaction::build(state, steps, data)?.into(),
         Finished::Again(reason) => Handled::Again(reason),
         Finished::Conflict(reason) => Handled::conflict(reason),

@@ -70,7 +70,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let default_subscription = args.default_subscription.settings(args.order)?;
-    args.default_subscription.limits.check(matches!(args.order, OrderArg::Total))?;
+    args.default_subscription.limits.check(default_subscription.order)?;
     let settings = QueueSettings {
         ttl: args.ttl.filter(|ttl| !ttl.is_zero()),
         priorities: args.priorities,

@@ -39,7 +39,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
-    args.flags.limits.check(matches!(args.order, OrderArg::Total))?;
+    args.flags.limits.check(settings.order)?;
     let client = args.options.client()?;
     let subs = client.subscriptions(&args.queue);
     let answer = match subs.create(&args.name, &settings, args.from).await {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, SubscriptionOptions};
+use quorate_client::{Client, DeliveryOrder, SubscriptionOptions};
 use serde_json::{Map, Value};
 
 use crate::Failure;
@@ -48,28 +48,12 @@ impl LimitFlags {
     }
 
     /// Refuses what a new subscription cannot have, so that it is not created without its limits.
-    pub(crate) fn check(&self, is_total: bool) -> Result<(), Failure> {
-        let has_rate = self.rate.is_some_and(|(rate, _)| rate > 0);
-        let problem = match self.limit_per.as_deref().unwrap_or_default() {
-            _ if !has_rate && self.burst.unwrap_or(0) > 0 => "--burst requires --rate",
-            "" => return Ok(()),
-            _ if is_total => "--limit-per cannot be combined with --order total",
-            _ if !has_rate && self.max_concurrency.unwrap_or(0) == 0 => {
-                "--limit-per requires --rate or --max-concurrency"
-            }
-            _ => return Ok(()),
-        };
-        Err(Failure::usage(problem, "correct the options"))
+    pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
+        let valid = self.changed(SubscriptionOptions::default()).validate(order);
+        valid.map_err(|error| Failure::usage(error.to_string().replace('_', "-"), "correct the options"))
     }
 
-    /// Changes the options that were named, and keeps the others. Returns whether that made a difference.
-    pub(crate) async fn apply(&self, client: &Client, queue: &str, name: &str) -> Result<bool, Failure> {
-        if !self.is_given() {
-            return Ok(false);
-        }
-        let subs = client.subscriptions(queue);
-        let before = subs.options().await?.remove(name).unwrap_or_default();
-        let mut options = before.clone();
+    fn changed(&self, mut options: SubscriptionOptions) -> SubscriptionOptions {
         if let Some((rate, period)) = self.rate {
             options = options.rate(rate, period).burst(0);
         }
@@ -80,7 +64,17 @@ impl LimitFlags {
             options.limit_per.clear();
         }
         options.limit_per = self.limit_per.clone().unwrap_or(options.limit_per);
-        let set = subs.set_options(name, &options).await;
+        options
+    }
+
+    /// Changes the options that were named, and keeps the others. Returns whether that made a difference.
+    pub(crate) async fn apply(&self, client: &Client, queue: &str, name: &str) -> Result<bool, Failure> {
+        if !self.is_given() {
+            return Ok(false);
+        }
+        let subs = client.subscriptions(queue);
+        let before = subs.options().await?.remove(name).unwrap_or_default();
+        let set = subs.set_options(name, &self.changed(before.clone())).await;
         set.map_err(|error| {
             Failure::from(error).about(&format!("the limits of {queue}/{name} were not set"))
         })?;
