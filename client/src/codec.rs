@@ -63,6 +63,9 @@ fn essence(content_type: &str) -> &str {
 
 /// JSON codec for any serde type; the default. Also accepts content types ending in `+json`.
 ///
+/// NaN and infinity are refused. A float, also in a `serde_json::Value`, is the nearest to the number that
+/// was written; declare `i128`, a decimal type or `RawValue` to keep longer numbers exact.
+///
 /// ```no_run
 /// # #[derive(serde::Serialize, serde::Deserialize)] struct Order { id: u64 }
 /// # use quorate_client::{Client, Error, Json};

@@ -5,7 +5,7 @@ use quorate_proto::v1::require::Condition;
 use tracing::Instrument as _;
 
 use crate::consumer::PendingAck;
-use crate::error::{Error, Unmet};
+use crate::error::{Error, Reason, Unmet};
 use crate::producer::Receipt;
 use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
@@ -33,7 +33,22 @@ impl Transaction {
     }
 
     pub(crate) async fn send(&self, parts: &v1::TransactRequest) -> Result<v1::TransactResponse, Error> {
-        let transacting = self.core.session.transact(&self.core.calls, parts);
+        let v1::TransactRequest { settle, cancel, take_parked, publish, put, .. } = parts;
+        let only_settles =
+            cancel.is_empty() && take_parked.is_empty() && publish.is_empty() && put.is_empty();
+        // A session needs the permission to publish. A lease ends only once, so these are safe without one.
+        let without_session = || Box::pin(self.core.calls.change(parts.clone()));
+        let transacting = async {
+            if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
+                return without_session().await;
+            }
+            match self.core.session.transact(&self.core.calls, parts).await {
+                Err(error) if only_settles && error.reason() == Some(&Reason::PermissionDenied) => {
+                    without_session().await
+                }
+                done => done,
+            }
+        };
         let done = transacting.instrument(tracing::debug_span!("transact")).await;
         done.map_err(|error| named(error, &parts.require))
     }

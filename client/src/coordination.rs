@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
 use quorate_proto::v1;
+use quorate_terms::limits::HEADERS_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -124,7 +125,8 @@ impl Transaction {
     /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after `timeout`.
     /// [`Delivery::event`] tells which. An event that was signalled up to seven days earlier counts.
     ///
-    /// The state is in the key `event/NAME`. A name has one waiter, and the message at most 45 KiB.
+    /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id `event/NAME`, and
+    /// has at most 45 KiB.
     pub fn wait_for_event<T, C: Codec<T>>(
         mut self,
         name: &str,
@@ -135,12 +137,16 @@ impl Transaction {
         let mut message = message.into();
         // A message that was passed on may carry an earlier event.
         message.meta.headers.retain(|(name, _)| name != EVENT);
-        if message.meta.id.is_empty() {
-            message.meta.id = format!("event/{name}");
-        }
-        let then = match message.meta.delay.is_some() || message.meta.deliver_at.is_some() {
-            true => Err(Error::Config(format!("event {name:?}: the message cannot have a delay of its own"))),
-            false => self.continuation(queue, message),
+        // Another id could belong to another message, which would swallow this one or be cancelled for it.
+        let own_id = std::mem::replace(&mut message.meta.id, format!("event/{name}"));
+        let refuse = |what| Err(Error::Config(format!("event {name:?}: the message cannot have {what}")));
+        let then = match &message.meta {
+            _ if !own_id.is_empty() => refuse("an id of its own"),
+            meta if meta.delay.is_some() || meta.deliver_at.is_some() => refuse("a delay of its own"),
+            meta if meta.headers.len() >= HEADERS_MAX => {
+                refuse("so many headers that the event's does not fit")
+            }
+            _ => self.continuation(queue, message),
         };
         let step = self.encoded(then).map(|then| Step::Wait { timeout, then });
         self.with_step(format!("event/{name}"), step)

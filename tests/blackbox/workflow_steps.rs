@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use quorate_client::{
-    Client, Error, Finish, Job, Message, MessageState, MessageStatus, Outcome, QueueSettings, Start,
-    SubscriptionOptions, SubscriptionSettings,
+    Client, Error, Finish, Grant, Job, Message, MessageState, MessageStatus, NewUser, Outcome, Permission,
+    QueueSettings, Start, SubscriptionOptions, SubscriptionSettings,
 };
 
 use crate::harness::{Cluster, runtime, s, until};
@@ -79,6 +79,51 @@ fn backpressure_repeats_the_commit_but_not_the_handler() {
         }
         worker.stop().await.expect("an orderly end");
         assert_eq!(runs.load(Ordering::SeqCst), 5);
+    });
+}
+
+#[test]
+fn transaction_that_can_never_fit_fails_instead_of_waiting() {
+    with_queues(async |_, client| {
+        publish(&client, [0]).await;
+        let next = client.queue::<u32>("next");
+        let twice =
+            move |job: Job<u32>| std::future::ready(job.transaction().publish(&next, 1).publish(&next, 2));
+        let worker = client.queue::<u32>("jobs").worker().start(twice);
+        assert_eq!(outcome(&client, 0).await.state, MessageState::Parked);
+        worker.stop().await.expect("an orderly end");
+    });
+}
+
+#[test]
+fn permission_to_consume_is_enough_for_progress_and_results() {
+    with_queues(async |cluster, client| {
+        publish(&client, 0..2).await;
+        let with_grant = |grant| NewUser {
+            password: Some("correct horse".into()),
+            grants: vec![grant],
+            ..NewUser::default()
+        };
+        let as_user = |name| {
+            Client::builder()
+                .endpoints(cluster.endpoints().split(','))
+                .password(name, "correct horse")
+                .build()
+                .expect("a client")
+        };
+        client.users().create("root", with_grant(Grant::admin())).await.expect("the first user");
+        let root = as_user("root");
+        root.users()
+            .create("worker", with_grant(Grant::queue("jobs", [Permission::Consume])))
+            .await
+            .expect("a user");
+        let worker = as_user("worker").queue::<u32>("jobs").worker().start(async |job: Job<u32>| {
+            job.progress(&1).await?;
+            Ok::<_, Error>(if job.value == 0 { job.result(&5) } else { job.transaction() })
+        });
+        assert_eq!(outcome(&root, 0).await.result, "5");
+        assert_eq!(outcome(&root, 1).await.outcome, Some(Finish::Acknowledged));
+        worker.stop().await.expect("an orderly end");
     });
 }
 
@@ -161,6 +206,8 @@ fn waiter_gets_one_message_with_the_event_or_after_the_timeout() {
             delivery.ack().await.expect("it is held");
             event
         };
+        let with_id = client.transaction().wait_for_event("any", s(1), &jobs, Message::new(0).id("7"));
+        assert!(matches!(with_id.commit().await, Err(Error::Config(_))));
         signal("early").await;
         wait("early", s(3600)).await.expect("a commit");
         assert_eq!(event().await.as_deref(), Some("early"));

@@ -105,6 +105,20 @@ pub(crate) async fn on_create(
     }))
 }
 
+/// The settings of a queue, and of one of its subscriptions if that exists.
+pub(crate) async fn current(
+    client: &Client,
+    (queue, name): (&str, &str),
+    data: &mut Vec<u8>,
+) -> Result<Value, Error> {
+    let (subs, own) = (client.subscriptions(queue), client.queues().show(queue).await?.settings);
+    let sub = subs.list().await?.into_iter().find(|sub| sub.name == name);
+    let options = subs.options().await?.remove(name).unwrap_or_default();
+    Ok(
+        json!({ "queue": of_queue(&own), "subscription": sub.map(|sub| of_subscription(&sub.settings, &options, data)) }),
+    )
+}
+
 fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {
     let mut all = current.as_object().cloned().unwrap_or_default();
     for (main, dependent) in DEPENDENT {

@@ -119,7 +119,9 @@ impl Error {
             Self::Behind { cause } => return cause.is_backpressure(),
             _ => return false,
         };
-        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace)
+        let number = |name| refusal.details.get(name)?.parse::<u64>().ok();
+        let never_fits = number("more").zip(number("limit")).is_some_and(|(more, limit)| more > limit);
+        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace) && !never_fits
             || refusal.details.get(LENGTH_BELOW.0) == Some(LENGTH_BELOW.1)
     }
 }

@@ -172,6 +172,8 @@ pub const STACK_BYTES_MAX: usize = 4096;
 pub const PROGRESS_BYTES_MAX: usize = 1024;
 /// Longest result of a message, in bytes.
 pub const RESULT_BYTES_MAX: usize = 64 * 1024;
+/// Most subscriptions of one queue that keep statuses. Each costs a lookup for every published id.
+pub const STATUS_SUBSCRIPTIONS_MAX: usize = 8;
 /// Most messages in a rate limit's period, and in its burst.
 pub const RATE_MAX: u32 = 1_000_000;
 /// Longest period of a rate limit, in milliseconds.

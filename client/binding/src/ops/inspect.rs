@@ -16,6 +16,8 @@ use crate::wire::{Big, Blob, Incoming, Millis, Reply, snake_case};
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Look {
+    /// In the form that creates them.
+    Settings,
     /// Waits that long until the message is finished or parked. Replies with `null` for an unknown id.
     Status { id: String, wait_ms: Millis },
     /// One page, which may be empty. Its `next` is the next `from`, or "0" at the end.
@@ -33,6 +35,7 @@ pub(super) async fn run(
 ) -> Answer {
     let mut data = Vec::new();
     let value = match look {
+        Look::Settings => crate::update::current(&state.client, (&queue, &sub), &mut data).await?,
         Look::Status { id, wait_ms } => {
             let found = state.client.raw_queue(queue).wait_in(&sub, &id, wait_ms.0).await?;
             found.map(|found| status(&found, &mut data)).into()

@@ -21,9 +21,6 @@ Examples:
     quorate sub update orders billing --rate 100/1m --limit-per tenant
   Stop forwarding parked messages to another queue:
     quorate sub update orders billing --forward parked=
-  Limit the backlog to a million messages, dropping the oldest:
-    quorate sub update orders billing --max-lag 1000000 \\
-      --on-lag drop-oldest
 ")]
 pub(crate) struct Args {
     /// The queue.

@@ -1,7 +1,9 @@
 //! Rate and concurrency limits in the reference model. Everything is recounted for each message.
 
 use quorate_machine::command::{Order, SetSubOptions, SubOptions};
-use quorate_machine::limits::{NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, TTL_MS_MAX};
+use quorate_machine::limits::{
+    NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, STATUS_SUBSCRIPTIONS_MAX, TTL_MS_MAX,
+};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::work::{Step, WHOLE_SUBSCRIPTION, number_of_tenant};
 
@@ -66,11 +68,21 @@ impl Sub {
 
 impl Naive {
     pub(crate) fn set_sub_options(&mut self, command: &SetSubOptions) -> Outcome {
+        let keeping = self.queue(&command.namespace, &command.queue)?.subs.values();
+        let keeping = keeping.filter(|sub| sub.options.keep_status_ms > 0).count();
         let (sub, new) = (
             self.queue(&command.namespace, &command.queue)?.sub(&command.name)?,
             command.options.clone().resolved(),
         );
         require(sub.order() != Order::Total || new.limit_per.is_empty(), "limit_per")?;
+        if new.keep_status_ms == 0 {
+            sub.statuses.clear();
+        } else if sub.options.keep_status_ms == 0 && keeping == STATUS_SUBSCRIPTIONS_MAX {
+            return Err(Refusal::LimitReached {
+                what: "subscriptions of a queue that keep statuses",
+                limit: keeping as u64,
+            });
+        }
         sub.options.keep_status_ms = new.keep_status_ms;
         if sub.options != new {
             sub.buckets.clear();

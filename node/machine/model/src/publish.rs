@@ -336,6 +336,7 @@ impl Queue {
         self.skip_lost();
         for sub in self.subs.values_mut() {
             let is_behind = sub.is_behind();
+            sub.statuses.remove(&message.content.id);
             sub.note_new(&message);
             if !is_behind {
                 sub.look(&message, sub.before + sub.rows.len() as u64, true, now_ms);

@@ -170,6 +170,13 @@ impl Plan<'_> {
         if is_deferred {
             return deferred::push(tx, queue, messages);
         }
+        if !known.is_empty() && tx.queue(queue)?.status_bytes > 0 {
+            for (message, _) in
+                messages.each().zip(&known).filter(|(one, at)| at.is_none() && !one.id.is_empty())
+            {
+                crate::subs::status::supersede(tx, queue, id_of(&message.id))?;
+            }
+        }
         let Messages { lengths, bytes, attributes, .. } = messages;
         let (mut positions, mut superseded, mut at, mut offset) = (Vec::new(), Vec::new(), 0, 0);
         let have_rows =

@@ -28,6 +28,7 @@ pub(crate) fn delete_sub<S: Store>(tx: &mut Tx<'_, S>, command: &DeleteSub) -> D
     if !planted(Bug::TokensBeginAgain) {
         row.first_token = row.first_token.max(next_token);
     }
+    crate::subs::status::keep_for(tx, id, 0)?;
     give_up(tx, id)?;
     let counts = tx.namespace(queue.namespace)?;
     counts.subscriptions = counts.subscriptions.saturating_sub(1);

@@ -28,7 +28,8 @@ const OF_SUBS: [Table; 10] = [
 ];
 
 /// The same for a subscription with options. Buckets go by themselves.
-const OF_OPTIONS: [Table; 4] = [Table::SubOptions, Table::Tenant, Table::Throttled, Table::Unthrottled];
+const OF_OPTIONS: [Table; 5] =
+    [Table::SubOptions, Table::Tenant, Table::Throttled, Table::Unthrottled, Table::Status];
 
 /// The tables in which a deleted queue leaves rows, in the order of their keys. Bodies go with their chunks.
 fn of_queues() -> impl Iterator<Item = Table> {
@@ -37,7 +38,6 @@ fn of_queues() -> impl Iterator<Item = Table> {
         .chain(OF_SUBS)
         .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
         .chain(OF_OPTIONS)
-        .chain([Table::Status])
 }
 
 pub(super) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {

@@ -157,8 +157,8 @@ fn renumber<S: Store>(
         tx.rows.insert(&key::sub_options(new), row)?;
     }
     let sub = tx.sub(new)?;
-    (sub.keep_status_ms, sub.limits, sub.limits_revision) =
-        (old.keep_status_ms, old.limits, old.limits_revision);
+    (sub.keep_status_ms, sub.status_set) = (old.keep_status_ms, old.status_set);
+    (sub.limits, sub.limits_revision) = (old.limits, old.limits_revision);
     give_up(tx, id)?;
     let Queue { subs, seats, .. } = tx.queue(id.queue)?;
     for (_, its) in subs.iter().zip(seats).filter(|(sub, _)| **sub == new.sub) {

@@ -5,6 +5,7 @@ use crate::command::{SetSubOptions, SubOptions};
 use crate::error::Done;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
+use crate::subs::status;
 use crate::tables::key;
 use crate::tables::row::{self, Limits};
 use crate::tx::Tx;
@@ -13,12 +14,12 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
     let (id, new) =
         (find(tx, &command.namespace, &command.queue, &command.name)?, command.options.resolved());
     let old: SubOptions = row::get(&tx.rows, &key::sub_options(id))?.unwrap_or_default();
-    let sub = tx.sub(id)?;
-    if sub.is_total() && !new.limit_per.is_empty() {
+    if tx.sub(id)?.is_total() && !new.limit_per.is_empty() {
         let problem = "cannot be combined with total order, in which one tenant would hold up the others";
         return Err(Refusal::Invalid { field: "limit_per", problem: problem.into() }.into());
     }
-    sub.keep_status_ms = new.keep_status_ms;
+    status::keep_for(tx, id, new.keep_status_ms)?;
+    let sub = tx.sub(id)?;
     if (SubOptions { keep_status_ms: new.keep_status_ms, ..old }) != new {
         sub.limits = (new.rate != 0 || new.max_concurrency != 0).then(|| Limits {
             // Rounded up, so that the rate is never exceeded.

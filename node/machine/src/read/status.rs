@@ -59,7 +59,8 @@ pub fn status(
         let said: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
         return Ok(Some(Status { message, progress: said.progress, finished: None }));
     }
-    let kept: Option<row::Status> = row::get(store, &key::status(SubId { sub: sub.seat, ..at }, id_of(id)))?;
+    let kept: Option<row::Status> =
+        row::get(store, &key::status(SubId { sub: sub.status_set, ..at }, id_of(id)))?;
     let now_ms = time::now_ms(store)?;
     Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(|kept| {
         let (outcome, row::Status { position, attempt, published_at_ms, failures, .. }) =

@@ -9,15 +9,44 @@ use quorate_simpoint::{Bug, planted};
 use super::runs::{self, Run};
 use crate::effect::Effect;
 use crate::error::Stop;
+use crate::limits::STATUS_SUBSCRIPTIONS_MAX;
 use crate::quotas;
+use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::key::Due;
 use crate::tables::row::{self, Status};
-use crate::tables::{EventKind, Failures, Key, SubId, chunk, key};
+use crate::tables::{EventKind, Failures, Key, QueueId, SubId, chunk, key};
 use crate::tx::Tx;
 
 /// What a row and its timer take besides the value, roughly.
 pub(crate) const OVERHEAD_BYTES: u64 = 80;
+
+/// Sets how long a subscription keeps statuses. Zero also discards those that it has.
+pub(crate) fn keep_for<S: Store>(tx: &mut Tx<'_, S>, id: SubId, keep_ms: u64) -> Result<(), Stop> {
+    let (mut set, queue) = (tx.sub(id)?.status_set, tx.queue(id.queue)?);
+    if set == 0 && keep_ms != 0 {
+        if queue.status_sets.len() >= STATUS_SUBSCRIPTIONS_MAX {
+            let (what, limit) =
+                ("subscriptions of a queue that keep statuses", STATUS_SUBSCRIPTIONS_MAX as u64);
+            return Err(Refusal::LimitReached { what, limit }.into());
+        }
+        set = u32::MAX - queue.status_sets_used;
+        queue.status_sets_used += 1;
+        queue.status_sets.push(set);
+    } else if set != 0 && keep_ms == 0 {
+        queue.status_sets.retain(|other| *other != set);
+        tx.rows.insert(&key::garbage_sub(SubId { sub: std::mem::take(&mut set), ..id }), Bytes::new())?;
+    }
+    let sub = tx.sub(id)?;
+    (sub.keep_status_ms, sub.status_set) = (keep_ms, set);
+    Ok(())
+}
+
+/// A new message has taken the id, so the status of an earlier one must not stand for it.
+pub(crate) fn supersede<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, id: u128) -> Result<(), StoreError> {
+    let sets = tx.queue(queue)?.status_sets.clone();
+    sets.into_iter().try_for_each(|sub| remove(tx, &key::status(SubId { queue, sub }, id)))
+}
 
 /// Position, id and time of publication of the messages in `from..to` whose status is kept.
 pub(crate) fn tracked<S: Store>(
@@ -101,7 +130,7 @@ pub(crate) fn set_progress<S: Store>(
 }
 
 fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key, StoreError> {
-    Ok(key::status(SubId { sub: tx.sub(sub)?.seat, ..sub }, id))
+    Ok(key::status(SubId { sub: tx.sub(sub)?.status_set, ..sub }, id))
 }
 
 fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(), StoreError> {

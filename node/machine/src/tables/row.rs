@@ -163,6 +163,12 @@ pub(crate) struct Queue {
     /// The headers that tell its waiting dead letters apart. The list only grows while it has outboxes.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
+    /// The [`Sub::status_set`] of each subscription that keeps statuses.
+    #[prost(uint32, repeated, tag = "27")]
+    pub status_sets: Vec<u32>,
+    /// How many such sets it has had.
+    #[prost(uint32, tag = "28")]
+    pub status_sets_used: u32,
 }
 
 /// Positions that were left out.

@@ -112,6 +112,10 @@ pub(crate) struct Sub {
     /// Its limits have changed, so the throttled runs return to the others before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
+    /// Stands for the subscription in the keys of its statuses; 0 if it keeps none. These count down from the
+    /// largest number, so that a set is swept like a subscription and never meets one.
+    #[prost(uint32, tag = "36")]
+    pub status_set: u32,
 }
 
 /// What became of a subscription's messages since it began or was moved last.

@@ -3,11 +3,13 @@
 use std::cell::Cell;
 
 use quorate_machine::command::{
-    Cancel, CreateQueue, Op, Order, Outcome, Pause, Report, SettleLease, SettleRange, SubOptions, Transact,
+    Cancel, CreateQueue, CreateSub, DeleteSub, Op, Order, Outcome, Pause, Purge, Report, SettleLease,
+    SettleRange, SubOptions, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State, Status};
-use quorate_machine::tables::EventKind;
+use quorate_machine::store::Read as _;
+use quorate_machine::tables::{EventKind, Table};
 use quorate_terms::failure;
 
 use crate::batched_rows::Counting;
@@ -105,6 +107,45 @@ fn cancelling_a_leased_message_revokes_its_lease_and_refuses_its_result() {
     let finished = status(&world, "1").and_then(|found| found.finished).expect("it is kept");
     assert_eq!((finished.outcome, finished.result.len()), (EventKind::Cancelled, 0));
     assert!(world.one(cancel("jobs", "1")).is_err(), "it has finished");
+}
+
+/// With the status of the acknowledged message `1`.
+fn finished() -> World {
+    let mut world = keeping();
+    world.one(publish("jobs", [with_id(1)])).expect("it has room");
+    let session = world.attach(1, 1);
+    world.settle_one(world.got()[0], Outcome::Ack);
+    world.detach(&session).expect("it is attached");
+    assert!(status(&world, "1").is_some());
+    world
+}
+
+#[test]
+fn reused_id_never_shows_the_outcome_of_the_earlier_message() {
+    let mut world = finished();
+    world.one(publish("jobs", [with_id(1)])).expect("it has room");
+    world.one(Op::Purge(Purge { name: "jobs".into(), ..Purge::default() })).expect("it exists");
+    assert_eq!(status(&world, "1"), None);
+}
+
+#[test]
+fn statuses_are_freed_with_their_option_or_their_subscription() {
+    let delete =
+        Op::DeleteSub(DeleteSub { queue: "jobs".into(), name: "default".into(), ..DeleteSub::default() });
+    for op in [set_options("jobs", SubOptions::default()), delete] {
+        let mut world = finished();
+        world
+            .one(Op::CreateSub(CreateSub {
+                queue: "jobs".into(),
+                name: "other".into(),
+                ..CreateSub::default()
+            }))
+            .expect("valid");
+        world.one(op).expect("it exists");
+        world.tick();
+        let table = Table::Status as u8;
+        assert_eq!(world.store.first(&[table], &[table + 1]).expect("memory works"), None);
+    }
 }
 
 /// Rows read for the status of a finished, a leased and a ready message.

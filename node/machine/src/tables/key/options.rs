@@ -15,8 +15,8 @@ pub(crate) fn bucket(seat: SubId, tenant: u64) -> Key {
     Key::table(Table::Bucket).sub(seat).u64(tenant)
 }
 
-pub(crate) fn status(seat: SubId, id: u128) -> Key {
-    Key::table(Table::Status).sub(seat).u128(id)
+pub(crate) fn status(set: SubId, id: u128) -> Key {
+    Key::table(Table::Status).sub(set).u128(id)
 }
 
 /// The subscription or seat that such a key begins with.

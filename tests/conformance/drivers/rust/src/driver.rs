@@ -150,6 +150,11 @@ impl Driver {
             .concurrency(number(&command["concurrency"]) as usize)
             .prefetch(number(&command["prefetch"]) as u32)
             .session_timeout(millis(&command["session_timeout_ms"]).expect("a session timeout"));
+        let worker = millis(&command["timeout_ms"]).into_iter().fold(worker, quorate_client::Worker::timeout);
+        let worker = match text(&command["on_conflict"]) {
+            "retry" => worker.on_conflict(quorate_client::OnConflict::Retry),
+            _ => worker,
+        };
         self.worker = Some(match command["saga_next"].as_str().map(str::to_owned) {
             Some(next) => worker.start(move |job| handlers::saga_step(next.clone(), job)),
             None => worker.start(move |job| handlers::remote(jobs.clone(), job)),

@@ -134,6 +134,7 @@ pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transactio
         "put" => tx.put(key, bytes(&step["value"])),
         "delete" => tx.delete(key),
         "require" => tx.require_version(key, number(&step["version"])),
+        "require_length_below" => tx.require_length_below(text(&step["queue"]), "", number(&step["length"])),
         "fan_in" => {
             let [index, of] = ["index", "of"].map(|name| step[name].as_u64().unwrap_or_default() as u32);
             tx.fan_in(key, (index, of), &queue(client, step), message(&step["message"]))
