@@ -16,7 +16,6 @@ COMMITS = ["commit", "commit_inside"]
 
 row = pytest.mark.row
 not_in_rust = pytest.mark.without("rust", reason="Rust's types rule it out")
-not_in_rust_driver = pytest.mark.without("rust", reason="the Rust driver has no command for it")
 
 
 def working(cluster: Cluster, client: Driver, count: int = 1, **options: Any) -> Queue:
@@ -109,6 +108,18 @@ def check_outcomes(cluster: Cluster, client: Driver, **how: bool) -> None:
     assert queue.progress(3) == ("parked", 1, ["invalid"])
 
 
+@row("returns a list")
+@not_in_rust
+@pytest.mark.parametrize("batch", [False, True])
+def test_a_list_with_errors_or_outcomes_fails(cluster: Cluster, client: Driver, batch: bool) -> None:
+    queue = working(cluster, client, 2, batch=batch)
+    for kind in ("errors", "outcomes"):
+        client.finish(client.job(), "return_odd", kind=kind)
+    queue.reaches(parked=2)
+    assert all("contains an error or outcome" in failure(queue, id)["reason"] for id in (1, 2))
+    assert failure(queue, 1)["reason"].endswith("caused by HandlerError: listed")
+
+
 @row("returns any other value")
 @not_in_rust
 def test_another_value_becomes_the_result_if_it_can(cluster: Cluster, client: Driver) -> None:
@@ -154,7 +165,6 @@ def test_a_returned_error_function_or_class_fails(cluster: Cluster, client: Driv
 
 
 @row("returns an error, raises")
-@not_in_rust_driver
 def test_a_crash_fails_the_message_and_not_the_worker(cluster: Cluster, client: Driver) -> None:
     queue = working(cluster, client, 2)
     client.finish(client.job(), "crash", reason="giving up")
@@ -164,7 +174,6 @@ def test_a_crash_fails_the_message_and_not_the_worker(cluster: Cluster, client: 
 
 
 @row("returns an error, raises")
-@not_in_rust_driver
 def test_a_handler_that_times_out_fails(cluster: Cluster, client: Driver) -> None:
     queue = working(cluster, client, timeout_ms=300)
     assert client.job()["token"] == client.take(client.cancelled)
@@ -209,7 +218,6 @@ def test_a_conflict_fails_only_if_nothing_changed(cluster: Cluster, client: Driv
 
 
 @row("meets a *conflict*")
-@not_in_rust_driver
 def test_on_conflict_retry_fails_the_first_conflict(cluster: Cluster, client: Driver) -> None:
     queue = working(cluster, client, len(COMMITS), on_conflict="retry")
     for id, outcome in enumerate(COMMITS, 1):
@@ -234,7 +242,6 @@ def test_a_full_queue_costs_no_attempt(cluster: Cluster, client: Driver) -> None
 
 
 @row("meets *backpressure*")
-@not_in_rust_driver
 @pytest.mark.full
 def test_an_unmet_length_costs_no_attempt(cluster: Cluster, client: Driver) -> None:
     target = Queue(cluster).fill(1)

@@ -1,6 +1,9 @@
-import pytest
+from datetime import timedelta
 
-from quorate import Client, aio, errors
+import pytest
+from support import until
+
+from quorate import Client, aio, errors, options
 
 
 def test_a_queue_from_creation_to_deletion(client, quorate_cluster):
@@ -38,7 +41,7 @@ def test_create_refuses_other_limits_and_names_them(client, subscription):
         target.create(**{**first, "keep_status": 1, "rate": 1})
     assert not target.create(**first)
     target.update(rate=6)
-    assert not target.create(**{**first, "rate": 6, "burst": 1})  # a new rate gets its default burst
+    assert not target.create(**{**first, "rate": 6, "rate_period": 1, "burst": 1})  # the defaults
 
 
 def test_create_can_be_repeated_with_the_default_period_and_burst(client):
@@ -110,3 +113,47 @@ def test_a_bad_option_is_named(client, settings):
     with pytest.raises(errors.ConfigError, match="password"):
         Client(**settings, user="anna")
     assert client.list_queues() == []
+
+
+def test_invalid_limits_create_nothing(client, queue):
+    for target in (client.queue("other"), queue.subscription("other")):
+        with pytest.raises(errors.ConfigError, match="limit_per"):
+            target.create(rate=1, limit_per="tenant", order="total")
+    assert (client.list_queues(), queue.list_subscriptions()) == (["q"], ["default"])
+
+
+def test_settings_are_read_in_the_form_that_sets_them(client, queue):
+    minute = timedelta(minutes=1)
+    given = {
+        "ttl": minute,
+        "max_length": 5,
+        "backoff": (minute, 2 * minute),
+        "rate": 9,
+        "rate_period": minute,
+    }
+    given["filter"] = {"subject": None, "headers": {"a": b"\xff", "b": b"c"}}
+    (first := client.queue("first")).create(**given)
+    found = first.settings()
+    assert found == {**found, **given, "max_bytes": None, "keep_status": None}
+    assert found.keys() == options.QueueOptions.__annotations__.keys()
+    queue.update(**found)
+    assert queue.settings() == found
+    (audit := queue.subscription("audit")).create(**first.subscription().settings())
+    audit.update(max_attempts=2)
+    assert audit.settings()["rate_period"] == minute
+    audit.update(rate=50)
+    assert audit.settings()["rate_period"] == timedelta(seconds=1)
+    with pytest.raises(errors.UnknownSubscriptionError):
+        queue.subscription("none").settings()
+
+
+def test_a_message_names_its_queue_and_subscription(queue):
+    queue.subscription("audit").create()
+    queue.publish(1)
+    seen = []
+    for where in ({}, {"subscription": "audit"}):
+        with queue.consumer(**where) as consumer:
+            seen.append(next(consumer))
+        with queue.worker(**where)(seen.append):
+            until(lambda: len(seen) % 2 == 0)
+    assert [(it.queue, it.subscription) for it in seen] == [("q", "default")] * 2 + [("q", "audit")] * 2

@@ -60,6 +60,7 @@ def test_only_the_faulty_messages_of_a_batch_fail(tracked):
     [
         (lambda jobs: Park("all"), "all"),
         (lambda jobs: [Park("each") for _ in jobs], "one outcome"),
+        (lambda jobs: (None, KeyError("lost")), "caused by KeyError"),
         (lambda jobs: jobs[-1].transaction().put("k", 1) and None, "forgotten `return`"),
     ],
 )
@@ -69,8 +70,26 @@ def test_a_result_applies_to_the_whole_batch(tracked, handler, reason):
     assert [reason in it.reason for it in tracked.subscription().parked()] == [True, True]
 
 
+@pytest.mark.parametrize(("policy", "counts"), [("park", (1, 1)), ("retry", (1, 2)), ("discard", (0, 0))])
+def test_an_undecodable_message_follows_the_policy(client, policy, counts):
+    (queue := client.queue("q")).create(max_attempts=2, backoff=(0.001, 0.001))
+    queue.publish_many([1, "two", 3])
+    seen = []
+    worker = client.queue("q", int).batch_worker(3, 0.05, on_undecodable=policy)
+    drain(queue, worker(lambda jobs: seen.extend(job.value for job in jobs)))
+    parked = list(queue.subscription().parked())
+    assert (seen, len(parked), sum(it.attempt for it in parked)) == ([1, 3], *counts)
+    assert all(it.reason.startswith("DecodeError") for it in parked)
+
+
 def test_bad_batch_options_fail_at_once(queue):
-    for options in ({"size": 0}, {"size": 513}, {"linger": -1}, {"concurrency": 2}):
+    for options in (
+        {"size": 0},
+        {"size": 513},
+        {"linger": -1},
+        {"concurrency": 2},
+        {"on_undecodable": "skip"},
+    ):
         with pytest.raises(errors.ConfigError, match=next(iter(options))):
             queue.batch_worker(**options)(print)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import date, datetime, timezone
+from functools import partial
 
 import pytest
 from support import until
@@ -23,7 +24,6 @@ def test_parked_messages_are_selected(client, queue):
         ({}, [1, 2, 3, 4, 5, 6, 7]),
         ({"position": 2}, [2]),
         ({"from_position": 2, "to_position": 5, "key": "k1"}, [3, 5]),
-        ({"key": ""}, [7]),
         ({"subject": "s.0"}, [3, 6]),
         ({"headers": {"n": "4"}}, [4]),
     ]:
@@ -39,13 +39,19 @@ def test_parked_messages_are_selected(client, queue):
     assert sub.redrive(per_second=1).continues
 
 
-@pytest.mark.parametrize(
-    "which",
-    [{"position": 0}, {"to_position": 0}, {"subject": ""}, {"position": 1, "from_position": 1}, {"kye": "a"}],
-)
-def test_a_bad_selection_discards_nothing(queue, which):
-    with pytest.raises(errors.ConfigError, match=next(iter(which))):
-        queue.subscription().discard(**which)
+def test_a_bad_selection_takes_nothing(queue):
+    sub = park(queue, [1, 2])
+    empty = {"position": 0, "from_position": 0, "to_position": 0, "key": "", "subject": "", "headers": {}}
+    bad = [{name: value} for name in empty for value in (None, empty[name])]
+    bad += [{"key": None, "from_position": 1}, {"position": 1, "from_position": 1}, {"kye": "a"}]
+    for which in bad:
+        for call in (sub.parked, sub.redrive, sub.discard, partial(sub.discard, all=True)):
+            with pytest.raises(errors.ConfigError, match=next(iter(which))):
+                call(**which)
+    for options in ({}, {"per_second": 5}, {"all": False}, {"all": "no"}):
+        with pytest.raises(errors.ConfigError, match="all"):
+            sub.discard(**options)
+    assert sub.discard(all=True) == Discarded(2, False)
 
 
 async def test_listings_span_pages(settings, queue):
@@ -70,11 +76,13 @@ def test_a_log_is_read_from_any_start(client):
         next(log.read("newest"))
 
 
-def test_a_reader_learns_what_is_gone(queue):
+def test_a_reader_learns_what_is_gone(queue, caplog):
     queue.publish_many(range(2))
     queue.purge()
     queue.publish(2)
+    assert [(it.value, it.missing) for it in queue.read()] == [(2, [])]
     assert [(it.value, it.missing) for it in queue.read(1)] == [(2, [range(1, 3)])]
+    assert caplog.messages == ["reading q: 2 of the positions 1 to 2 are no longer stored"]
 
 
 async def test_a_follower_survives_a_cancellation(settings, queue):

@@ -51,6 +51,7 @@ def test_a_waiter_gets_its_event_or_its_timeout(client, queue):
         ),
         (lambda steps, queue: steps.wait_for_event("e", None, queue, 1), "timeout"),
         (lambda steps, queue: steps.wait_for_event("e", 1, queue, 1, delay=1), "delay"),
+        (lambda steps, queue: steps.wait_for_event("e", 1, queue, 1, id="mine"), "an id of its own"),
         (lambda steps, queue: steps.signal("e", "x" * 4095), "4096"),
     ],
 )

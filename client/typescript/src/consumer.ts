@@ -4,7 +4,7 @@ import { Delivery } from './delivery';
 import type { Engine } from './engine';
 import { NoLeaderError, TimeoutError } from './errors';
 import { closed, ignore } from './failure';
-import type { Incoming } from './message';
+import type { Incoming, Source } from './message';
 import { Settler } from './settler';
 import { abortable, type CallOptions, yieldIfDue } from './waiting';
 
@@ -42,18 +42,26 @@ const batchOptions = check.shape<BatchOptions>({ size: check.integer(1, 65_536),
 export class Consumer<T = unknown> implements AsyncIterable<Delivery<T>>, AsyncDisposable {
   readonly #settler: Settler;
   readonly #codec: Codec<T>;
+  readonly #source: Source;
   #closing: Promise<void> | undefined;
 
-  private constructor(engine: Engine, id: number, codec: Codec<T>) {
+  private constructor(engine: Engine, id: number, codec: Codec<T>, source: Source) {
     this.#settler = new Settler(engine, id);
     this.#codec = codec;
+    this.#source = source;
     engine.sessions.members.add(this);
   }
 
   /** @internal */
   static async open<T>(engine: Engine, queue: string, codec: Codec<T>, options?: ConsumerOptions) {
     const args = { queue, ...consumerOptions(options) };
-    return engine.open('consumer.open', args, options?.signal, (id) => new Consumer(engine, id, codec));
+    const source = [queue, options?.subscription || 'default'] as const;
+    return engine.open(
+      'consumer.open',
+      args,
+      options?.signal,
+      (id) => new Consumer(engine, id, codec, source),
+    );
   }
 
   /** Waits for one message. After a `NoLeaderError` or `TimeoutError`, it can be called again. */
@@ -100,7 +108,8 @@ export class Consumer<T = unknown> implements AsyncIterable<Delivery<T>>, AsyncD
       signal?.throwIfAborted();
       if (this.#closing) throw closed('consumer');
       const { value, data } = engine.callNow<Incoming[]>('consumer.take', [id, most]);
-      if (value.length > 0) return value.map((it) => new Delivery(it, data, this.#codec, this.#settler));
+      if (value.length > 0)
+        return value.map((it) => new Delivery(it, data, this.#codec, this.#settler, this.#source));
       // It fails only on an abort or a close, which the next round reports.
       await engine.call('consumer.wait', id, undefined, signal).catch(ignore);
     }

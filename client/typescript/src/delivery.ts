@@ -1,7 +1,7 @@
 import * as check from './check';
 import type { Codec } from './codec';
 import type { Engine } from './engine';
-import { type Incoming, Message } from './message';
+import { type Incoming, Message, type Source } from './message';
 import { Park, retryChecks, type RetryOptions, settlement, Snooze } from './outcome';
 import type { Lease, Settler } from './settler';
 import { abortable, type CallOptions } from './waiting';
@@ -19,12 +19,18 @@ const extendOptions = check.shape<ExtendOptions>({ by: check.millis, signal: che
  * with `StaleLeaseError` if the lease had ended.
  */
 export class Delivery<T = unknown> extends Message<T> {
+  /** The name of the queue that it came from. */
+  readonly queue: string;
+  /** The name of the subscription that delivered it. */
+  readonly subscription: string;
   readonly #settler: Settler;
   readonly #lease: Lease;
 
   /** @internal */
-  constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>, settler: Settler) {
+  constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>, settler: Settler, source: Source) {
     super(fields, data, codec);
+    this.queue = source[0];
+    this.subscription = source[1];
     this.#settler = settler;
     this.#lease = [fields[0], fields[1]];
   }

@@ -3,7 +3,7 @@ import { type Codec, encodeJson } from './codec';
 import type { Engine } from './engine';
 import { StaleLeaseError } from './errors';
 import { invalid } from './failure';
-import { type Incoming, Message } from './message';
+import { type Incoming, Message, type Source } from './message';
 import { Transaction } from './transaction';
 import type { CallOptions } from './waiting';
 
@@ -11,6 +11,10 @@ const PROGRESS_BYTES_MAX = 1024;
 
 /** A message given to a handler, whose result settles it. */
 export class Job<T = unknown> extends Message<T> {
+  /** The name of the queue that it came from. */
+  readonly queue: string;
+  /** The name of the subscription that delivered it. */
+  readonly subscription: string;
   readonly #engine: Engine;
   readonly #ids: [worker: number, job: number];
   /** Created on demand, because it costs more than the rest of a job. */
@@ -19,8 +23,17 @@ export class Job<T = unknown> extends Message<T> {
   #isAcknowledged = false;
 
   /** @internal */
-  constructor(fields: Incoming, data: Uint8Array, codec: Codec<T>, engine: Engine, ids: [number, number]) {
+  constructor(
+    fields: Incoming,
+    data: Uint8Array,
+    codec: Codec<T>,
+    engine: Engine,
+    ids: [number, number],
+    source: Source,
+  ) {
     super(fields, data, codec);
+    this.queue = source[0];
+    this.subscription = source[1];
     this.#engine = engine;
     this.#ids = ids;
   }

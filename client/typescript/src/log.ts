@@ -26,6 +26,15 @@ const PAGE_MESSAGES = 1000;
 const WAIT_MS = 20_000;
 const logOptions = check.shape<LogOptions>({ follow: check.boolean, signal: check.signal });
 
+/** One warning for a page, because there may be a gap before every message. */
+function warnOfGaps(engine: Engine, queue: string, { messages }: Page): void {
+  const gaps = messages.flatMap((it) => it.missing);
+  if (gaps.length === 0) return;
+  const count = gaps.reduce((sum, [first, end]) => sum + BigInt(end) - BigInt(first), 0n);
+  const [first, last] = [gaps[0]![0], BigInt(gaps.at(-1)![1]) - 1n];
+  engine.warn(`reading ${queue}: ${count} of the positions ${first} to ${last} are no longer stored`);
+}
+
 /** @internal */
 export async function* readLog<T>(
   engine: Engine,
@@ -48,6 +57,7 @@ export async function* readLog<T>(
     }
     const { messages, next } = page.value;
     if (messages.length === 0 && !follow) return;
+    warnOfGaps(engine, queue, page.value);
     for (const { message, missing: gaps } of messages) {
       options?.signal?.throwIfAborted();
       const missing = gaps.map(([first, end]) => [BigInt(first), BigInt(end) - 1n] as const);

@@ -68,6 +68,9 @@ export type Incoming = [
   priority: number,
 ];
 
+/** @internal */
+export type Source = readonly [queue: string, subscription: string];
+
 const EVENT = 'quorate-event';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */

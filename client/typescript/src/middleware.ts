@@ -14,7 +14,10 @@ export type Handler<T = unknown> = (job: Job<T>) => HandlerResult | PromiseLike<
 /** A `Handler` that may return any other value too, which becomes the result of a message with an id. */
 export type ResultHandler<T = unknown> = (job: Job<T>) => unknown;
 
-/** A `HandlerResult` applies to all the jobs. Any other value acknowledges them, and is not stored. */
+/**
+ * A `HandlerResult` applies to all the jobs. An array that contains errors or outcomes fails them. Any other
+ * value acknowledges them, and is not stored.
+ */
 export type BatchHandler<T = unknown> = (jobs: Job<T>[]) => unknown;
 
 /**

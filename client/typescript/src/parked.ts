@@ -8,7 +8,7 @@ import type { Filter } from './settings';
 import { failuresOf, type FailuresReply, type MessageFailure } from './status';
 import type { CallOptions } from './waiting';
 
-/** Selects the parked messages that match all of its fields. */
+/** Selects the parked messages that match all of its fields. An `undefined` or empty field is refused. */
 export interface Selector extends Filter {
   /** The first position. */
   from?: bigint;
@@ -35,16 +35,22 @@ interface Page {
   next: string;
 }
 
-// The server takes position 0 and an empty key or subject to select everything.
+const position: check.Check = (value, name) =>
+  value === 0n ? check.expected(name, 'at least 1n') : check.big(value, name);
+
+// A variable that was never filled in must not widen the selection.
 const selectorChecks: Record<keyof Selector, check.Check> = {
-  from: check.big,
-  to: (value, name) => (value === 0n ? check.expected(name, 'at least 1n') : check.big(value, name)),
+  from: position,
+  to: position,
   key: (value, name, packer) =>
     (value as string | null)?.length === 0
       ? check.expected(name, 'non-empty')
       : check.blob(value, name, packer),
   subject: check.nonEmpty,
-  headers: check.headers,
+  headers: (value, name, packer) => {
+    const headers = check.headers(value, name, packer) as unknown[];
+    return headers.length > 0 ? headers : check.expected(name, 'non-empty');
+  },
 };
 
 /** @internal Checks options that have a selector among others, and converts the selector. */
@@ -52,10 +58,13 @@ export function selector(others: Record<string, check.Check>) {
   const shape = check.shape({ ...selectorChecks, ...others, signal: check.signal });
   return (options: unknown) => {
     const packer = new Packer();
-    const { from, to, key, subject, headers = [] } = shape(options, 'options', packer);
-    const filter = subject || (headers as unknown[]).length > 0 ? { subject, headers } : undefined;
+    const { from, to, key, subject, headers } = shape(options, 'options', packer);
+    for (const [name, value] of Object.entries(options ?? {})) {
+      if (value === undefined && name in selectorChecks) check.expected(name, 'given a value, or left out');
+    }
+    const filter = subject || headers ? { subject, headers } : undefined;
     const which = { from_position: from, to_position: to, key, filter };
-    const isAll = (from ?? '0') === '0' && !to && !key && !filter;
+    const isAll = !from && !to && !key && !filter;
     return { which, isAll, data: packer.data };
   };
 }

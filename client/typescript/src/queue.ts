@@ -9,7 +9,14 @@ import type { BatchHandler, Handler, ResultHandler } from './middleware';
 import { Packer } from './packer';
 import { listParked, type ParkedMessage, type ParkedOptions } from './parked';
 import { Producer, type ProducerOptions, Publisher, type PublishOptions } from './producer';
-import { newQueue, type QueueChanges, queueChanges, type QueueSettings, type Start } from './settings';
+import {
+  newQueue,
+  type QueueChanges,
+  queueChanges,
+  type QueueSettings,
+  readSettings,
+  type Start,
+} from './settings';
 import type { SharedProducers } from './shared-producers';
 import { type MessageStatus, readStatus, type StatusOptions } from './status';
 import { type Stats, Subscription } from './subscription';
@@ -75,6 +82,11 @@ export class Queue<T = unknown> extends Publisher<T> {
     );
   }
 
+  /** The settings, in the form that `create` takes. What is not set is left out. */
+  settings(options?: CallOptions): Promise<QueueSettings> {
+    return readSettings(this.#engine, this.name, 'default', options);
+  }
+
   async delete(options?: CallOptions): Promise<void> {
     await this.#admin('delete_queue', options);
   }
@@ -108,7 +120,7 @@ export class Queue<T = unknown> extends Publisher<T> {
     return Consumer.open(this.#engine, this.name, this.codec, options);
   }
 
-  /** Starts a worker. It parks the messages that it cannot decode. */
+  /** Starts a worker. By default, it parks the messages that it cannot decode. */
   worker(handler: ResultHandler<T>, options?: WorkerOptions): Worker;
   worker(handler: Handler<T>, options?: WorkerOptions): Worker;
   worker(handler: ResultHandler<T>, options?: WorkerOptions): Worker {

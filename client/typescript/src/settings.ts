@@ -1,5 +1,7 @@
 // The settings of queues and subscriptions.
 import * as check from './check';
+import type { Engine } from './engine';
+import type { Span } from './packer';
 import type { CallOptions } from './waiting';
 
 /** Durations are in milliseconds. */
@@ -61,7 +63,7 @@ export interface SubscriptionSettings {
   keepStatus?: number;
   /** The most deliveries per `ratePeriod`, across all consumers and workers. */
   rate?: number;
-  /** Default: one second. */
+  /** Default: one second, also in an update that gives `rate` without it. */
   ratePeriod?: number;
   /** The most deliveries at once after an idle time. Default: those of 100 ms, and at least one. */
   burst?: number;
@@ -132,11 +134,16 @@ const subscriptionChecks: Record<keyof SubscriptionSettings, check.Check> = {
 /** @internal */
 export const newSubscription = shape({ ...subscriptionChecks, start, signal: check.signal });
 
+function changesWith(others: Record<string, check.Check>): check.Check<Record<string, unknown>> {
+  const changes = shape({ ...subscriptionChecks, ...others }, Object.keys(subscriptionChecks));
+  return (value, name, packer) => {
+    const wire = changes(value, name, packer);
+    return 'rate' in wire ? { rate_period_ms: null, ...wire } : wire;
+  };
+}
+
 /** @internal */
-export const subscriptionChanges = shape(
-  { ...subscriptionChecks, signal: check.signal },
-  Object.keys(subscriptionChecks),
-);
+export const subscriptionChanges = changesWith({ signal: check.signal });
 
 const queueChecks = {
   ttl: millis,
@@ -153,7 +160,7 @@ const queueChecks = {
 export const queueChanges = shape<QueueChanges & CallOptions>(
   {
     ...queueChecks,
-    subscription: shape(subscriptionChecks, Object.keys(subscriptionChecks)),
+    subscription: changesWith({}),
     signal: check.signal,
   },
   Object.keys(queueChecks),
@@ -165,3 +172,35 @@ export const newQueue = shape<QueueSettings & CallOptions>({
   subscription: shape(subscriptionChecks),
   signal: check.signal,
 });
+
+const UNSET_IF_EMPTY = /^(keepStatus|rate|ratePeriod|burst|maxConcurrency|limitPer|subject)$/;
+
+/** The reverse of `shape`. What is not set is left out. */
+function fromWire(wire: object, data: Uint8Array): object {
+  const settings: Record<string, unknown> = {};
+  for (const [field, value] of Object.entries(wire) as [string, unknown][]) {
+    const name = field.replace(/_ms$/, '').replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
+    if (value === null || (!value && UNSET_IF_EMPTY.test(name))) continue;
+    if (name === 'headers') {
+      const blob = (it: string | Span) => (typeof it === 'string' ? it : data.subarray(...it));
+      const pairs = value as [string, string | Span][];
+      settings[name] = Object.fromEntries(pairs.map(([key, it]) => [key, blob(it)]));
+    } else {
+      settings[name] = typeof value === 'object' && !Array.isArray(value) ? fromWire(value, data) : value;
+    }
+  }
+  return settings;
+}
+
+/** @internal The settings of a queue, with those of one subscription if it exists. */
+export async function readSettings(
+  engine: Engine,
+  queue: string,
+  subscription: string,
+  options?: CallOptions,
+): Promise<QueueSettings> {
+  type Reply = { queue: object; subscription: object | null };
+  const args = [queue, subscription, 'settings'];
+  const { value, data } = await engine.call<Reply>('inspect', args, undefined, check.signalOf(options));
+  return fromWire({ ...value.queue, subscription: value.subscription }, data);
+}

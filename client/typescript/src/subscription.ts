@@ -1,12 +1,14 @@
 import { admin, type Admin } from './admin';
 import * as check from './check';
 import type { Engine } from './engine';
+import { UnknownSubscriptionError } from './errors';
 import { Packer } from './packer';
 import { type Selector, selector } from './parked';
 import { printable } from './printable';
 import {
   type Changes,
   newSubscription,
+  readSettings,
   start as checkStart,
   type Start,
   subscriptionChanges,
@@ -47,7 +49,7 @@ export interface RedriveOptions extends Selector, CallOptions {
 }
 
 export interface DiscardOptions extends RedriveOptions {
-  /** Required if nothing else selects messages, so that an `undefined` key cannot discard them all. */
+  /** Required if nothing else selects messages. */
   all?: boolean;
 }
 
@@ -70,11 +72,15 @@ interface StatsReply extends Omit<Stats, 'firstPosition' | 'lastPosition' | 'old
 export class Subscription {
   readonly name: string;
   readonly #admin: Admin;
+  readonly #engine: Engine;
+  readonly #queue: string;
 
   /** @internal */
   constructor(engine: Engine, queue: string, name: string) {
     this.name = check.nonEmpty(name, 'the subscription name');
     this.#admin = admin(engine, queue, name);
+    this.#engine = engine;
+    this.#queue = queue;
   }
 
   /** Returns false if it already exists with these settings. */
@@ -93,6 +99,16 @@ export class Subscription {
     const packer = new Packer();
     const action = { update_subscription: subscriptionChanges(changes, 'changes', packer) };
     await this.#admin(action, { signal: changes?.signal }, packer.data);
+  }
+
+  /** The settings, in the form that `create` takes. What is not set is left out. */
+  async settings(options?: CallOptions): Promise<SubscriptionSettings> {
+    const { subscription } = await readSettings(this.#engine, this.#queue, this.name, options);
+    if (subscription) return subscription;
+    const action = 'create the subscription, or check its name';
+    throw new UnknownSubscriptionError(`queue "${this.#queue}" has no subscription "${this.name}"`, {
+      action,
+    });
   }
 
   async delete(options?: CallOptions): Promise<void> {

@@ -121,13 +121,14 @@ export class Transaction {
   /**
    * Publishes a message of up to 45 KiB once: when the event `name` is signalled, or else after `timeout`
    * milliseconds. A signal of the last seven days counts. A name has one waiter, in the key `event/NAME`.
+   * That is also the message's id.
    */
   waitForEvent<T, V extends T>(
     name: string,
     timeout: number,
     queue: Queue<T>,
     value: V,
-    options?: Omit<MessageOptions, 'delay' | 'deliverAt'>,
+    options?: Omit<MessageOptions, 'id' | 'delay' | 'deliverAt'>,
   ): this {
     const wait = { name: check.nonEmpty(name, 'name'), timeout_ms: check.millis(timeout, 'timeout') };
     return this.#add({ wait_for_event: { ...wait, ...this.#outgoing(queue, value, options) } });

@@ -3,7 +3,7 @@ import * as check from './check';
 import { diagnose } from './diagnosis';
 import type { Engine } from './engine';
 import { EncodeError, NoLeaderError, QuorateError } from './errors';
-import { isError } from './failure';
+import { invalid, isError } from './failure';
 import type { Job } from './job';
 import { isOutcome, Park, Retry, settlement } from './outcome';
 import { Transaction } from './transaction';
@@ -32,15 +32,28 @@ function ofTransaction(engine: Engine, transaction: Transaction): Verdict {
   return { finished, data };
 }
 
-export function ifUndecodable(engine: Engine, jobs: Job[]): Verdict | undefined {
+export function ifUndecodable(engine: Engine, jobs: Job[], policy = 'park'): Verdict | undefined {
   try {
     for (const job of jobs) void job.value;
     return undefined;
   } catch (error) {
     const { reason, stack } = diagnose(error);
     if (jobs.length > 1) return split(reason);
-    engine.warn(`${reason}; parking message ${jobs[0]!.position}`);
-    return { finished: { settle: { park: { reason, stack } } }, reason };
+    engine.warn(`${reason}; ${policy}ing message ${jobs[0]!.position}`);
+    return { finished: { settle: policy === 'discard' ? 'ack' : { [policy]: { reason, stack } } }, reason };
+  }
+}
+
+/** Acknowledging would lose the errors and outcomes in an array, such as that of `Promise.allSettled`. */
+function checkItems(items: unknown[]): void {
+  for (const item of items) {
+    const settled = item as Partial<PromiseRejectedResult> | null | undefined;
+    const cause: unknown = settled?.status === 'rejected' ? settled.reason : item;
+    if (!isError(cause) && !settlement(cause)) continue;
+    const error = invalid(
+      'the handler returned an array that contains an error or outcome; throw it, or return one outcome',
+    );
+    throw isError(cause) ? Object.assign(error, { cause }) : error;
   }
 }
 
@@ -50,6 +63,7 @@ export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatc
   if (isError(result)) throw result;
   if (typeof result === 'function') check.expected("a handler's result", 'an instance, not a class');
   if (settlement(result)) return ofOutcome(result);
+  if (Array.isArray(result)) checkItems(result);
   for (const job of jobs) job.checkNothingForgotten(result);
   if (result instanceof Transaction) return ofTransaction(engine, result);
   const job = jobs[0]!;

@@ -6,7 +6,7 @@ import type { Engine } from './engine';
 import { ClosedError } from './errors';
 import { ignore } from './failure';
 import { Job } from './job';
-import type { Incoming } from './message';
+import type { Incoming, Source } from './message';
 import { type BatchMiddleware, checkMiddleware, type Middleware, wrap } from './middleware';
 import { afterException, afterResult, ifUndecodable, type Verdict } from './verdict';
 import { abortable, type CallOptions, onAbort } from './waiting';
@@ -27,6 +27,8 @@ export interface WorkerOptions extends ConsumerOptions {
    * although nothing changed. `retry` always counts one.
    */
   onConflict?: 'run_again' | 'retry';
+  /** What happens to a message that the codec rejects. Default `park`. */
+  onUndecodable?: 'park' | 'retry' | 'discard';
   /** Functions that wrap the handler. The first is the outermost. */
   middleware?: readonly Middleware[];
   /** Stops the worker, as `stop` does. */
@@ -61,6 +63,7 @@ const commonChecks = {
   timeout: check.millis,
   rateLimit: check.integer(1, 1_000_000),
   onConflict: check.oneOf('run_again', 'retry'),
+  onUndecodable: check.oneOf('park', 'retry', 'discard'),
   middleware: checkMiddleware,
 };
 const workerOptions = check.shape<WorkerOptions>({ ...commonChecks, concurrency: check.integer(1, 32_768) });
@@ -77,6 +80,7 @@ function nativeOptions({ isBatch, options }: Work): object {
     linger_ms = 0,
     ...rest
   } = (isBatch ? batchOptions : workerOptions)(options);
+  delete rest.on_undecodable; // decoding happens on this side
   return { ...rest, retry_on_conflict: on_conflict === 'retry', batch: isBatch ? [size, linger_ms] : null };
 }
 
@@ -97,7 +101,8 @@ export class Worker implements AsyncDisposable {
   readonly #id: number;
   readonly #handler: (jobs: Job[]) => unknown;
   readonly #isBatch: boolean;
-  readonly #source: [queue: string, subscription: string];
+  readonly #onUndecodable: WorkerOptions['onUndecodable'];
+  readonly #source: Source;
   readonly #running = new Map<number, Job[]>();
 
   /** @internal */
@@ -110,6 +115,7 @@ export class Worker implements AsyncDisposable {
     this.#id = args.id;
     this.#handler = withMiddleware(work);
     this.#isBatch = work.isBatch;
+    this.#onUndecodable = options?.onUndecodable;
     this.#source = [queue, options?.subscription || 'default'];
     this.done = options?.signal?.aborted ? Promise.resolve() : this.#run(args, codec, options?.signal);
   }
@@ -155,7 +161,7 @@ export class Worker implements AsyncDisposable {
         const calls = new Map<number, Job[]>();
         for (const [number, fields] of value.jobs) {
           if (!calls.has(number)) calls.set(number, []);
-          calls.get(number)!.push(new Job(fields, data, codec, engine, [id, number]));
+          calls.get(number)!.push(new Job(fields, data, codec, engine, [id, number], this.#source));
         }
         for (const [number, jobs] of calls) {
           const [input, handle] = [this.#isBatch ? jobs : jobs[0]!, () => this.#handle(number, jobs)];
@@ -182,7 +188,7 @@ export class Worker implements AsyncDisposable {
     };
     this.#running.set(number, jobs);
     try {
-      const undecodable = ifUndecodable(engine, jobs);
+      const undecodable = ifUndecodable(engine, jobs, this.#onUndecodable);
       if (undecodable) return finish(undecodable);
       const result = await this.#handler(jobs);
       if (!this.#running.has(number)) throw jobs[0]!.signal.reason;

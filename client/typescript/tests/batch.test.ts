@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { type BatchMiddleware, ConfigError, type Job, text } from '@quorate/client';
+import { type BatchHandler, type BatchMiddleware, ConfigError, type Job, text } from '@quorate/client';
 import { assertStats, collect, drain, gate, range, setUp, test, untilStats } from './support';
 
 const values = (jobs: Job<number>[]) => jobs.map((job) => job.value);
@@ -71,4 +71,38 @@ test('cancelling one message of a batch aborts the call, and the others are hand
   await Promise.all([queue.cancel('m1'), aborted.opened]);
   await untilStats(queue, { length: 0 });
   await assertStats(queue, { acknowledged: 2, failed: 0 });
+});
+
+test('errors in a returned array fail only their messages', async (t) => {
+  const check = (job: Job<number>) => (job.value === 1 ? new RangeError('one') : undefined);
+  const settle = (job: Job<number>) => (check(job) ? Promise.reject(check(job)!) : Promise.resolve());
+  const handlers: BatchHandler<number>[] = [
+    (jobs) => jobs.map(check),
+    (jobs) => Promise.allSettled(jobs.map(settle)),
+  ];
+  for (const handler of handlers) {
+    const { queue } = await setUp(t, { subscription: { maxAttempts: 1 } });
+    await queue.publishMany(range(3));
+    queue.batchWorker(handler, { size: 3, linger: 50 });
+    await untilStats(queue, { acknowledged: 2, parked: 1 });
+    const [parked] = await collect(queue.parked());
+    assert.match(parked!.failures[0]!.reason, /returned an array.*caused by RangeError: one/);
+  }
+});
+
+test('an undecodable message follows the policy', async (t) => {
+  for (const [onUndecodable, attempts] of [
+    ['park', [1]],
+    ['retry', [2]],
+    ['discard', []],
+  ] as const) {
+    const { client, queue } = await setUp(t, { subscription: { maxAttempts: 2, backoff: [1, 1] } });
+    await client.queue(queue.name, text).publish('odd');
+    await queue.publish(1);
+    const seen: number[] = [];
+    queue.batchWorker((jobs) => seen.push(...values(jobs)), { onUndecodable });
+    await untilStats(queue, { length: attempts.length, parked: attempts.length });
+    assert.deepEqual([seen, (await collect(queue.parked())).map((it) => it.attempt)], [[1], attempts]);
+    assert.throws(() => queue.worker(() => {}, { onUndecodable: 'skip' as never }), ConfigError);
+  }
 });

@@ -34,8 +34,12 @@ test('parked messages are listed, redriven, discarded and taken selectively', as
   assert.deepEqual(await subscription.redrive({ subject: 'n.3' }), { messages: 1, continues: false });
   assert.equal((await subscription.discard({ from: 1n, to: 2n })).messages, 2);
   assert.deepEqual(new Set(await drain(queue)), new Set([3, -7]));
-  for (const none of [{}, { key: undefined }, { key: '' }, { to: 0n }, { from: 0n }, { headers: {} }]) {
-    await assert.rejects(subscription.discard(none), ConfigError);
+  await assert.rejects(subscription.discard({}), ConfigError);
+  const unset = [{ key: undefined }, { subject: undefined, from: 1n }];
+  for (const none of [...unset, { key: '' }, { to: 0n }, { from: 0n }, { headers: {} }]) {
+    await assert.rejects(subscription.discard({ ...none, all: true }), ConfigError);
+    await assert.rejects(subscription.redrive(none), ConfigError);
+    await assert.rejects(values(none), ConfigError);
   }
   await assertStats(queue, { parked: 1096 });
   await subscription.discard({ all: true });
@@ -61,11 +65,13 @@ test('a log is read from any start, without leases', async (t) => {
 });
 
 test('a log names the positions that are gone', async (t) => {
-  const { queue } = await setUp(t, { retain: { count: 2 } });
+  const { queue, warnings } = await setUp(t, { retain: { count: 2 } });
   for (const n of range(5)) await queue.publish(n); // retention removes whole batches
   await untilStats(queue, { length: 2 });
   const [first] = await collect(queue.read(1n));
   assert.deepEqual([first!.position, first!.missing], [4n, [[1n, 3n]]]);
+  await collect(queue.read());
+  assert.deepEqual(warnings, [`reading ${queue.name}: 3 of the positions 1 to 3 are no longer stored`]);
 });
 
 test('a follower waits for new messages until it is aborted or closed', async (t) => {

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import {
   Client,
   ConfigError,
+  type Job,
   QueueExistsError,
   QueueFullError,
   UnknownNamespaceError,
@@ -85,6 +86,62 @@ test('an update changes only what it names, and null restores the default', asyn
   await assert.rejects(queue.update({ maxLenght: 1 } as never), ConfigError);
   await assert.rejects(queue.update({ subscription: null } as never), ConfigError);
   await assert.rejects(queue.subscription('none').update({ lease: 5000 }), UnknownSubscriptionError);
+});
+
+test('settings are read in the form that sets them', async (t) => {
+  const filter = { headers: { a: Buffer.of(255), b: 'c' } };
+  const subscription = { backoff: [1000, 2000], filter, rate: 9, ratePeriod: 60_000 } as const;
+  const { queue } = await setUp(t, { ttl: 60_000, maxLength: 5, subscription });
+  const found = await queue.settings();
+  assert.deepEqual(found, {
+    ...found,
+    ttl: 60_000,
+    maxLength: 5,
+    subscription: { ...found.subscription, ...subscription },
+  });
+  assert.ok(!('maxBytes' in found || 'keepStatus' in found.subscription));
+  assert.equal(await queue.create(found), false);
+  await queue.subscription('copy').create(found.subscription);
+  assert.deepEqual(await queue.subscription('copy').settings(), found.subscription);
+  await assert.rejects(queue.subscription('none').settings(), UnknownSubscriptionError);
+});
+
+test('a rate without a period is per second', async (t) => {
+  const { queue } = await setUp(t);
+  const subscription = queue.subscription();
+  for (const update of [
+    () => subscription.update({ rate: 5 }),
+    () => queue.update({ subscription: { rate: 5 } }),
+  ]) {
+    await subscription.update({ rate: 9, ratePeriod: 60_000 });
+    await subscription.update({ maxAttempts: 2 });
+    assert.equal((await subscription.settings()).ratePeriod, 60_000);
+    await update();
+    assert.equal((await subscription.settings()).ratePeriod, 1000);
+  }
+});
+
+test('invalid limits create nothing', async (t) => {
+  const { client, queue } = await setUp(t);
+  const subscription = { rate: 1, limitPer: 'tenant', order: 'total' } as const;
+  await assert.rejects(client.queue('invalid-limits').create({ subscription }), ConfigError);
+  await assert.rejects(queue.subscription('other').create(subscription), ConfigError);
+  assert.ok(!(await client.listQueues()).includes('invalid-limits'));
+  assert.deepEqual(await queue.listSubscriptions(), ['default']);
+});
+
+test('a message names its queue and subscription', async (t) => {
+  const { queue } = await setUp(t);
+  await queue.subscription('audit').create();
+  await queue.publish(1);
+  for (const subscription of [undefined, 'audit']) {
+    const consumer = await queue.consumer({ subscription });
+    const delivery = await consumer.receive();
+    await consumer.close();
+    const job = await new Promise<Job<number>>((resolve) => queue.worker(resolve, { subscription }));
+    for (const it of [delivery, job])
+      assert.deepEqual([it.queue, it.subscription], [queue.name, subscription ?? 'default']);
+  }
 });
 
 test('limits hold across consumers, for each tenant', async (t) => {

@@ -46,6 +46,8 @@ test('a waiter gets its event or its timeout, once', async (t) => {
   await Promise.all([signal('late', 1), signal('in time', 2)]);
   await assertStats(queue, { length: 0 });
   await assert.rejects(wait('early', 1), ConfigError);
+  const withId = client.transaction().waitForEvent('own', 1, queue, 'own', { id: 'mine' } as never);
+  await assert.rejects(withId.commit(), { reason: 'CONFIG', message: /an id of its own/ });
   assert.throws(() => signal('large', 'a'.repeat(4095)), EncodeError);
 });
 

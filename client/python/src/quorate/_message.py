@@ -144,6 +144,16 @@ class Received(BaseMessage[T]):
         self._settled = False
 
     @property
+    def queue(self) -> str:
+        """The name of the queue that it came from."""
+        return str(self._source._queue)
+
+    @property
+    def subscription(self) -> str:
+        """The name of the subscription that delivered it."""
+        return str(self._source._subscription)
+
+    @property
     def token(self) -> int:
         """The fencing token: greater than that of every earlier delivery in the subscription."""
         return int(self._row[1])

@@ -115,6 +115,10 @@ class LogPages(Pages[Stored[T]]):
             if self._wait_ms is None:
                 raise
             log.warning("the reader is disconnected; retrying: %s", error)
+        # One warning for a page, because there may be a gap before every message.
+        if gaps := [gap for message in self._page for gap in message.missing]:
+            found = self._place[0], sum(map(len, gaps)), gaps[0][0], gaps[-1][-1]
+            log.warning("reading %s: %d of the positions %d to %d are no longer stored", *found)
         self._wait_ms = LOG_WAIT_MS if self._follow else None
         self._has_more = self._follow or bool(self._page)
 

@@ -11,10 +11,9 @@ from typing import Any
 
 from . import _gevent, _tracing, _verdict, errors
 from ._codec import Codec
-from ._failure import describe
 from ._job import BaseJob, BaseJobs, Call, is_async
 from ._link import Link, LoopLink, Resource, block, log
-from ._message import RELEASE, Park
+from ._message import RELEASE
 from ._resource import HURRY
 from ._threads import Threads
 from ._wire import dump
@@ -37,10 +36,13 @@ class Run(Resource):
         codec: Codec[Any],
         kinds: tuple[type[BaseJob[Any]], type[BaseJobs[Any]]],
         handler: Callable[[Any], Any],
+        on_undecodable: str,
     ) -> None:
         super().__init__(link)
         self._queue, self._codec, self._handler = options["queue"], codec, handler
+        self._subscription = options.get("subscription") or "default"
         self._job, self._batch = kinds
+        self._on_undecodable = on_undecodable
         self._is_async = is_async(handler)
         is_green = not isinstance(link, LoopLink) and _gevent.watcher() is not None
         if is_green and self._is_async:
@@ -182,10 +184,8 @@ class Run(Resource):
             for job in call.jobs:
                 _ = job.value
         except errors.DecodeError as error:
-            if len(call.jobs) > 1:
-                return self._conclude(call, error, raised=True)
-            log.warning("parking %s: %s", call, error)
-            return self._conclude(call, Park(describe(error)))
+            self._calls.pop(call.number, None)
+            return self._finish(call, *_verdict.of_undecodable(call, error, self._on_undecodable))
         try:
             call.span = _tracing.start_span(self.options, call.jobs)
             with call.span.active():

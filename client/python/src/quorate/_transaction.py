@@ -10,7 +10,7 @@ from ._message import Message, Received, outgoing
 from ._results import Committed, Entry, Receipt
 from ._wire import integer, millis, seconds, span, text
 from .errors import ConfigError, QuorateError
-from .options import Duration, MessageOptions
+from .options import Duration, MessageOptions, WaiterOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -119,9 +119,12 @@ class BaseTransaction:
         timeout: Duration,
         queue: BaseQueue[T],
         value: T | Message[T],
-        **options: Unpack[MessageOptions],
+        **options: Unpack[WaiterOptions],
     ) -> Self:
-        """Publishes `value` once: when `name` is signalled, or after `timeout`. A name has one waiter."""
+        """Publishes `value` once, with the id `event/NAME`: when `name` is signalled, or after `timeout`.
+
+        A name has one waiter.
+        """
         wait = {"name": text("name", name), "timeout_ms": seconds("timeout", timeout) * 1000}
         then = self._outgoing(queue_name(queue), queue._codec, value, options)
         return self._add(wait_for_event=wait | then)
@@ -179,7 +182,7 @@ class BaseTransaction:
         self._sent = self._is_decided = True
 
     def _outgoing(
-        self, queue: str, codec: Codec[Any], value: object, options: MessageOptions
+        self, queue: str, codec: Codec[Any], value: object, options: WaiterOptions
     ) -> dict[str, object]:
         message = outgoing(codec, value, options, self._data)
         return {"queue": queue, "content_type": codec.content_type, "message": message}

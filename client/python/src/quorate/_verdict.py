@@ -7,7 +7,7 @@ from . import errors
 from ._failure import describe, stack
 from ._job import Call
 from ._link import Link, log
-from ._message import Outcome, Retry
+from ._message import Outcome, Park, Retry
 from ._transaction import BaseTransaction
 
 Verdict = tuple[object, bytes]
@@ -16,6 +16,7 @@ ACK: Verdict = {"settle": "ack"}, b""
 FORGOTTEN = (
     "the handler did not use its transaction; add the forgotten `return`, or call commit() or abandon()"
 )
+LISTED = "the handler returned a list that contains an error or outcome; raise it, or return one outcome"
 
 
 def of_returned(call: Call, link: Link, result: object) -> Verdict:
@@ -27,21 +28,30 @@ def of_returned(call: Call, link: Link, result: object) -> Verdict:
     if inspect.isroutine(result) or isinstance(result, type | partial):
         name = getattr(result, "__qualname__", "a function")
         raise errors.ConfigError(f"the handler returned {name} instead of calling it")
+    for item in result if isinstance(result, list | tuple | set) else ():
+        if isinstance(item, BaseException):  # so is an outcome
+            raise errors.ConfigError(LISTED) from item
     if any(one._steps and not one._is_decided and one is not result for one in call.transactions):
         raise errors.ConfigError(FORGOTTEN)
     if isinstance(result, BaseTransaction):
         if result._link is not link:
             raise errors.ConfigError("a handler must return a transaction of its own client")
         return ACK if result._is_committed else ({"commit": result._unsent()}, bytes(result._data))
-    if call.is_batch:
-        if isinstance(result, list | tuple) and any(isinstance(one, Outcome) for one in result):
-            raise errors.ConfigError("a batch handler must return one outcome for all of its messages")
-    elif result is not None and (job := call.jobs[0]).id and not job._settled:
+    if not call.is_batch and result is not None and (job := call.jobs[0]).id and not job._settled:
         try:
             return {"commit": BaseTransaction(link).result(job, result)._steps}, b""
         except errors.EncodeError as error:  # the work is done, and must not be repeated
             log.warning("acknowledging %s without its result: %s", call, error)
     return ACK
+
+
+def of_undecodable(call: Call, error: errors.DecodeError, policy: str) -> Verdict:
+    if len(call.jobs) > 1:
+        return of_raised(call, error)
+    log.warning("%sing %s: %s", policy, call, error)
+    if policy == "discard":
+        return ACK
+    return {"settle": (Retry if policy == "retry" else Park)(reason=describe(error))._wire()}, b""
 
 
 def of_raised(call: Call, error: BaseException) -> Verdict:

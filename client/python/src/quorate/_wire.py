@@ -15,6 +15,15 @@ from .options import Duration, Selector, Start
 
 SECONDS_MAX = 1000 * 365 * 86_400
 PRIORITY_MAX = 127
+UNSET_IF_EMPTY = {
+    "keep_status_ms",
+    "rate",
+    "rate_period_ms",
+    "burst",
+    "max_concurrency",
+    "limit_per",
+    "subject",
+}
 
 _members = functools.cache(get_args)
 
@@ -101,14 +110,33 @@ def changes(given: Mapping[str, Any], schema: type, data: bytearray) -> dict[str
         if value is None:
             is_time = name == "backoff" or timedelta in _members(schema.__annotations__[name])
             wire[f"{name}_ms" if is_time else name] = None
+    if "rate" in wire:
+        wire.setdefault("rate_period_ms", None)
     return wire
+
+
+def settings(wire: Mapping[str, Any], data: bytes) -> Any:
+    """The reverse of `convert`."""
+    return {name.removesuffix("_ms"): _setting(name, value, data) for name, value in wire.items()}
+
+
+def _setting(name: str, value: Any, data: bytes) -> object:
+    if value is None or (name in UNSET_IF_EMPTY and not value):
+        return None
+    if name == "backoff_ms":
+        return tuple(timedelta(milliseconds=one) for one in value)
+    if name.endswith("_ms"):
+        return timedelta(milliseconds=value)
+    if name == "headers":
+        return {key: it.encode() if isinstance(it, str) else data[it[0] : it[1]] for key, it in value}
+    return settings(value, data) if isinstance(value, dict) else value
 
 
 def selector(given: Mapping[str, Any], data: bytearray) -> dict[str, Any]:
     wire = convert(given, Selector, data)
-    # To the server these mean no condition, so a `discard` would take every message.
-    if empty := [name for name in ("position", "to_position", "subject") if wire.get(name) in (0, "")]:
-        raise ConfigError(f"{empty[0]} cannot be {wire[empty[0]]!r}; leave it out to select all")
+    # A variable that was never filled in must not widen the selection.
+    if empty := [name for name, value in given.items() if not value]:
+        raise ConfigError(f"{empty[0]} cannot be {given[empty[0]]!r}; give a value, or leave it out")
     if "position" in wire:
         if "from_position" in wire or "to_position" in wire:
             raise ConfigError("give either position, or from_position and to_position")

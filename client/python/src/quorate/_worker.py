@@ -33,6 +33,7 @@ class BaseWorker:
     ) -> None:
         wire = convert({**options, "middleware": None}, WorkerOptions, bytearray())
         wire["retry_on_conflict"] = wire.pop("on_conflict", None) == "retry"
+        self._on_undecodable = wire.pop("on_undecodable", "park")
         if batch:
             if "concurrency" in wire:
                 raise ConfigError("a batch worker has no concurrency; run several workers instead")
@@ -58,7 +59,10 @@ class BaseWorker:
     def _start(self) -> Run:
         if self._run is None or not self.running:
             self._link.resources.discard(self._run)
-            self._run = Run(self._link, self._options, self._codec, (self._job, self._jobs), self._wrapped)
+            kinds = self._job, self._jobs
+            self._run = Run(
+                self._link, self._options, self._codec, kinds, self._wrapped, self._on_undecodable
+            )
         return self._run
 
     async def _stop(self, cause: BaseException | None = None) -> None:

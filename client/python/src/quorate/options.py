@@ -24,17 +24,22 @@ class ClientOptions(TypedDict, total=False):
     client_key: str | PathLike[str] | None
 
 
-class MessageOptions(TypedDict, total=False):
-    id: str | None
+class WaiterOptions(TypedDict, total=False):
+    """For the message of `wait_for_event`, which gets its id and its time from the event."""
+
     key: str | bytes | None
     """Messages with the same key stay in order if the subscription has `order="key"`."""
     subject: str | None
     headers: Mapping[str, str | bytes] | None
-    delay: Duration | None
-    deliver_at: datetime | None
     ttl: Duration | None
     priority: int | None
     """0 to 127, in a queue with `priorities`."""
+
+
+class MessageOptions(WaiterOptions, total=False):
+    id: str | None
+    delay: Duration | None
+    deliver_at: datetime | None
 
 
 class ProducerOptions(TypedDict, total=False):
@@ -68,6 +73,8 @@ class WorkerOptions(ConsumerOptions, total=False):
     """Handler starts per second."""
     on_conflict: Literal["run_again", "retry"] | None
     """After an unmet requirement, the handler runs again (default), or the message counts an attempt."""
+    on_undecodable: Literal["park", "retry", "discard"] | None
+    """What happens to a message that does not fit the type. Default "park"."""
     middleware: Sequence[Callable[[Any, Any], object]] | None
     """Functions `(job, call_next)` around the handler, outermost first. They are async if it is."""
 
@@ -80,7 +87,7 @@ class Filter(TypedDict, total=False):
 
 
 class Selector(Filter, total=False):
-    """Selects the parked messages that meet all of the given conditions."""
+    """Selects the parked messages that meet all given conditions. `None` or an empty one is refused."""
 
     position: int | None
     from_position: int | None
@@ -129,7 +136,7 @@ class SubscriptionOptions(TypedDict, total=False):
     rate: int | None
     """The most deliveries per `rate_period`, across all consumers."""
     rate_period: Duration | None
-    """Default 1 s."""
+    """Default 1 s, also in an update that gives `rate` without it."""
     burst: int | None
     """The most deliveries at once after an idle time. Default: those of 100 ms, at least 1.
     An update that gives `rate` without it restores the default."""

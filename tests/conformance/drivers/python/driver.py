@@ -23,6 +23,7 @@ class HandlerError(Exception):
 
 
 ODD = {"error": HandlerError("returned"), "function": print, "class": quorate.Retry, "nan": float("nan")}
+ODD |= {"errors": [None, HandlerError("listed")], "outcomes": [None, quorate.Park("listed")]}
 
 
 def emit(**line):

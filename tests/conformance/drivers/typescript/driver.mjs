@@ -11,7 +11,14 @@ const held = new Map();
 const jobs = new Map();
 
 class HandlerError extends Error {}
-const ODD = { error: new HandlerError('returned'), function: () => {}, class: quorate.Retry, nan: NaN };
+const ODD = {
+  error: new HandlerError('returned'),
+  function: () => {},
+  class: quorate.Retry,
+  nan: NaN,
+  errors: [undefined, new HandlerError('listed')],
+  outcomes: [undefined, new quorate.Park('listed')],
+};
 
 const emit = (line) => console.log(stringify(line));
 const pick = (from, ...names) => Object.fromEntries(names.map((name) => [name, from[name]]));

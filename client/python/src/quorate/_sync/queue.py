@@ -54,6 +54,10 @@ class Subscription:
         """Changes the given settings, and keeps the others. `None` restores a default."""
         block(self._core.update(**options))
 
+    def settings(self) -> SubscriptionOptions:
+        """Returns the settings, in the form that `create` and `update` take."""
+        return block(self._core.settings())
+
     def delete(self) -> None:
         """Deletes the subscription, unless it is the queue's last."""
         block(self._core.delete())
@@ -78,9 +82,11 @@ class Subscription:
         """Makes parked messages deliverable again; by default all, and at once."""
         return block(self._core.redrive(per_second=per_second, **which))
 
-    def discard(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Discarded:
-        """Deletes parked messages; by default all, and at once."""
-        return block(self._core.discard(per_second=per_second, **which))
+    def discard(
+        self, *, all: bool = False, per_second: int | None = None, **which: Unpack[Selector]
+    ) -> Discarded:
+        """Deletes parked messages, by default at once. Without a condition, it needs `all=True`."""
+        return block(self._core.discard(all=all, per_second=per_second, **which))
 
     def stats(self) -> Stats:
         """Returns the current counters."""
@@ -101,6 +107,10 @@ class Queue(BaseQueue[T]):
     def update(self, **options: Unpack[QueueOptions]) -> None:
         """Changes the given settings, and keeps the others. `None` restores a default."""
         block(self._core.update(**options))
+
+    def settings(self) -> QueueOptions:
+        """Returns the settings, with those of the subscription `default` if it exists."""
+        return block(self._core.settings())
 
     def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""

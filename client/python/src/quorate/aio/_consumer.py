@@ -59,6 +59,7 @@ class Consumer(Session, Generic[T]):
         self._codec = codec
         self._in_hand: Sequence[BaseDelivery[T]] = ()
         wire = convert(options, ConsumerOptions, bytearray())
+        self._queue, self._subscription = queue, wire.get("subscription") or "default"
         super().__init__(link, "consumer.open", {"queue": queue, **wire})
 
     async def receive(self, timeout: Duration | None = None) -> Delivery[T] | None:

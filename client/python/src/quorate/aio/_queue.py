@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from .. import _wire
 from .._codec import Codec, T, decode, json_codec
@@ -17,6 +17,7 @@ from .._resource import Opening
 from .._results import Discarded, Receipt, Redriven, Stats
 from .._status import Status, status
 from .._transaction import BaseQueue
+from ..errors import ConfigError, UnknownSubscriptionError
 from ..options import (
     ConsumerOptions,
     Duration,
@@ -61,6 +62,15 @@ class Subscription:
         data = bytearray()
         await self._admin({"update_subscription": _wire.changes(options, SubscriptionOptions, data)}, data)
 
+    async def settings(self) -> SubscriptionOptions:
+        """Returns the settings, in the form that `create` and `update` take."""
+        found, data = await self._link.call("inspect", (self._queue, self._name or "default", "settings"))
+        if found["subscription"] is None:
+            error = UnknownSubscriptionError(f"queue {self._queue!r} has no subscription {self._name!r}")
+            error.action = "create the subscription, or check its name"
+            raise error
+        return cast(SubscriptionOptions, _wire.settings(found["subscription"], data))
+
     async def delete(self) -> None:
         """Deletes the subscription, unless it is the queue's last."""
         await self._admin("delete_subscription")
@@ -87,8 +97,12 @@ class Subscription:
         """Makes parked messages deliverable again; by default all, and at once."""
         return Redriven(**await self._unpark(which, per_second, discard=False))
 
-    async def discard(self, *, per_second: int | None = None, **which: Unpack[Selector]) -> Discarded:
-        """Deletes parked messages; by default all, and at once."""
+    async def discard(
+        self, *, all: bool = False, per_second: int | None = None, **which: Unpack[Selector]
+    ) -> Discarded:
+        """Deletes parked messages, by default at once. Without a condition, it needs `all=True`."""
+        if not _wire.boolean("all", all) and not which:
+            raise ConfigError("select the messages to discard, or pass all=True")
         return Discarded(**await self._unpark(which, per_second, discard=True))
 
     async def stats(self) -> Stats:
@@ -134,6 +148,11 @@ class Queue(BaseQueue[T]):
             await self._default._admin({"update_queue": own})
         if inherited:
             await self.subscription()._admin({"update_subscription": inherited}, data)
+
+    async def settings(self) -> QueueOptions:
+        """Returns the settings, with those of the subscription `default` if it exists."""
+        found, data = await self._link.call("inspect", (self._name, "default", "settings"))
+        return cast(QueueOptions, _wire.settings(found["queue"] | (found["subscription"] or {}), data))
 
     async def delete(self) -> None:
         """Deletes the queue with its messages and subscriptions."""
