@@ -11,6 +11,8 @@ use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
 /// The detail that marks an unmet [`Transaction::require_length_below`].
 pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
+/// The detail that marks a transaction which exceeds a queue's limit by itself.
+pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
     /// After a refusal it can run again.
@@ -57,6 +59,10 @@ impl Transaction {
 /// A server says which requirement does not hold by its number; people want to know of which key.
 fn named(error: Error, require: &[v1::Require]) -> Error {
     let Error::Refused(mut refusal) = error else { return error };
+    let number = |name| refusal.details.get(name)?.parse::<u64>().ok();
+    if number("more").zip(number("limit")).is_some_and(|(more, limit)| more > limit) {
+        refusal.details = refusal.details.iter().chain([NEVER_FITS]).collect();
+    }
     let Some(Unmet::Require { nth, found }) = refusal.unmet else { return Error::Refused(refusal) };
     match require.get(nth).and_then(|one| one.condition.as_ref()) {
         Some(Condition::Version(v1::RequireVersion { key, version })) => {

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt::Display;
 
-use crate::commit::LENGTH_BELOW;
+use crate::commit::{LENGTH_BELOW, NEVER_FITS};
 use crate::consumer::Outcome;
 use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
@@ -119,9 +119,8 @@ impl Error {
             Self::Behind { cause } => return cause.is_backpressure(),
             _ => return false,
         };
-        let number = |name| refusal.details.get(name)?.parse::<u64>().ok();
-        let never_fits = number("more").zip(number("limit")).is_some_and(|(more, limit)| more > limit);
-        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace) && !never_fits
+        matches!(refusal.reason, Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace)
+            && refusal.details.get(NEVER_FITS.0) != Some(NEVER_FITS.1)
             || refusal.details.get(LENGTH_BELOW.0) == Some(LENGTH_BELOW.1)
     }
 }

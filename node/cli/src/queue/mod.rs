@@ -171,7 +171,12 @@ impl Destroy {
     /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not asked.
     async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.client()?;
-        let mut pending = client.queues().check(&self.name).await.unwrap_or_default().warnings;
+        let mut pending = match client.queues().check(&self.name).await {
+            Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownQueue) => {
+                return Err(error.into());
+            }
+            checked => checked.unwrap_or_default().warnings,
+        };
         pending.retain(|warning| warning.contains(" has pending copies "));
         for warning in &pending {
             let (what, _) = warning.rsplit_once(". They are retried").unwrap_or((warning, ""));
