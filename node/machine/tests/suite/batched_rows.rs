@@ -145,7 +145,7 @@ fn acknowledge(load: &mut Load, leased: Vec<Got>) {
 #[test]
 fn transaction_touches_at_most_6_rows() {
     let (before, now) = (per_transaction(1), per_transaction(FORMAT_VERSION));
-    println!("rows per transaction: {now:.1}, in version 1 {before:.1}");
+    println!("rows per transaction: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 6.0 && before > 20.0, "{now}, {before}");
 }
 
@@ -153,7 +153,7 @@ fn transaction_touches_at_most_6_rows() {
 fn message_whose_key_has_no_backlog_touches_at_most_5_rows() {
     let in_turn = |number| format!("key-{}", number % KEYS);
     let (before, now) = (per_keyed_message(1, in_turn), per_keyed_message(FORMAT_VERSION, in_turn));
-    println!("rows per message, keys in turn: {now:.1}, in version 1 {before:.1}");
+    println!("rows per message, keys in turn: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }
 
@@ -180,6 +180,6 @@ fn message_with_a_random_key_touches_at_most_5_rows() {
     let random =
         |number: u64| format!("key-{}", twox_hash::XxHash3_64::oneshot(&number.to_le_bytes()) % KEYS);
     let (before, now) = (per_keyed_message(1, random), per_keyed_message(FORMAT_VERSION, random));
-    println!("rows per message, random keys: {now:.1}, in version 1 {before:.1}");
+    println!("rows per message, random keys: {now:.3}, in version 1 {before:.1}");
     assert!(now <= 5.0 && before > 10.0, "{now}, {before}");
 }
