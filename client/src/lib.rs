@@ -60,20 +60,20 @@
 mod answers;
 mod backoff;
 mod backup;
+mod by_id;
 mod calls;
 mod client;
 mod cluster;
 mod codec;
-mod commit;
 mod compat;
 mod connect;
 mod consumer;
-mod coordination;
 mod copying;
 mod core;
 mod credentials;
 mod error;
 mod inbox;
+mod joins;
 mod json;
 mod kv;
 mod message;
@@ -117,7 +117,6 @@ pub use connect::{BoxedIo, Connector, Io, TcpConnector};
 pub use consumer::{
     BufferLimit, Consumer, ConsumerBuilder, Delivery, FailedSettle, Outcome, ReceiveError, Undecodable,
 };
-pub use coordination::EVENT;
 pub use copying::{Copied, Copying};
 pub use error::{Details, EndpointAnswer, Error, Reason, Refusal, Unmet};
 pub use kv::{Kv, KvEntry, Snapshot};
@@ -143,6 +142,6 @@ pub use topology::{
     Binding, DeadLetter, DeclaredQueue, Exchange, ExchangeKind, QueueOptions, ReadyLimit, Topology,
 };
 pub use trace::{ScopeTracer, TRACEPARENT, TRACESTATE, TraceContext, Tracer};
-pub use transaction::{Committed, Placed, Skipped, Tolerance, Transaction};
+pub use transaction::{Committed, EVENT, Placed, Skipped, Tolerance, Transaction};
 pub use users::{Grant, NewUser, Permission, Proof, Resource, Token, User, Users};
 pub use worker::{Batches, Handled, Job, OnConflict, OnUndecodable, Worker, Working};

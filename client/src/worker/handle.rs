@@ -130,7 +130,7 @@ impl<T> Handling<T> {
     async fn try_commit(&self, transaction: &mut Transaction) -> Result<(), Error> {
         let takes_rounds = !transaction.coordinated.is_empty();
         let renew = async {
-            let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a lost lease
+            let _ = self.message.delivery.while_held(pending::<()>()).await; // the commit reports a loss
             pending().await
         };
         tokio::select! {

@@ -3,10 +3,9 @@
 use std::any::Any;
 use std::fmt::Display;
 
-use crate::commit::{LENGTH_BELOW, NEVER_FITS};
 use crate::consumer::Outcome;
 use crate::error::{Error, Reason, Unmet};
-use crate::transaction::Transaction;
+use crate::transaction::{LENGTH_BELOW, NEVER_FITS, Transaction};
 
 /// The result of handling a message. Handlers can return any type that converts to it:
 ///

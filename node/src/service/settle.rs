@@ -28,7 +28,7 @@ pub struct Range {
     pub delay_ms: u64,
     /// With [`Outcome::Retry`] and [`Outcome::Park`]: why, [joined](failure::join) with a stack trace.
     pub reason: String,
-    /// In a transaction: the result that comes with [`Outcome::Ack`], or the progress with [`Outcome::Extend`].
+    /// In a transaction: the result with [`Outcome::Ack`], or the progress with [`Outcome::Extend`].
     pub report: Option<Bytes>,
 }
 

@@ -55,7 +55,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 let leader = stage.leader()?;
                 stage.world.crash(leader, Loss::Unsynced);
             }
-            ..12 => stage.world.start_client(OPERATOR), // drops the workers without a word, and starts new ones
+            ..12 => stage.world.start_client(OPERATOR), // kills the workers, and starts new ones
             _ => {}
         }
     }

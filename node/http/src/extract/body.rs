@@ -155,8 +155,8 @@ fn parse_naming_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     }
 }
 
-/// Where the `.0` is, if the error is about a whole number written as `600000.0`. Only numbers that the parser
-/// rejects are rewritten, so that a JSON body stays as it was sent.
+/// Where the `.0` is, if the error is about a whole number written as `600000.0`. Only numbers that the
+/// parser rejects are rewritten, so that a JSON body stays as it was sent.
 fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
     let lines = bytes.split_inclusive(|byte| *byte == b'\n').take(error.line().checked_sub(1)?);
     let end = lines.map(<[u8]>::len).sum::<usize>() + error.column();

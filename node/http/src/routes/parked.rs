@@ -129,8 +129,8 @@ struct Unparked {
     messages: u64,
     /// Whether the cluster continues with more in the background.
     background: bool,
-    /// A dry run or a selection by reason, kind or positions scans at most 20,000 messages. If this is set, repeat the request
-    /// with it as `resume`.
+    /// A dry run or a selection by reason, kind or positions scans at most 20,000 messages. If this is set,
+    /// repeat the request with it as `resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
 }

@@ -3,9 +3,10 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 41] = [
+const LAYERS: [&str; 45] = [
     "random",
     "error",
+    "json",
     "codec",
     "inbox",
     "silence",
@@ -25,6 +26,7 @@ const LAYERS: [&str; 41] = [
     "session",
     "core",
     "kv",
+    "message_status",
     "backup",
     "cluster",
     "users",
@@ -42,7 +44,9 @@ const LAYERS: [&str; 41] = [
     "queue",
     "schedules",
     "request",
+    "joins",
     "client",
+    "by_id",
     "compat",
     "lib",
 ];

@@ -73,8 +73,10 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     // while they wait.
     let waiting =
         ["sim/src/cli/mutants.rs", "sim/src/cli/process.rs", "sim/src/cli/sweep.rs", "sim/src/explore.rs"];
+    // A dropped delivery only asks whether its own code is unwinding.
+    let unwinding = ["client/src/consumer/held.rs"];
     assert_none(
-        &uses(&["std::thread"], &[&starting[..], &waiting].concat()),
+        &uses(&["std::thread"], &[&starting[..], &waiting, &unwinding].concat()),
         "whatever runs in a simulation knows nothing of threads: take the injected DiskRunner",
     );
     assert_none(
@@ -132,6 +134,7 @@ fn every_injected_bug_is_used_and_only_the_simulator_can_enable_it() {
     let text = fs::read_to_string(root().join("proto/points/src/bug.rs")).expect("the list of bugs");
     let listed =
         text.lines().filter_map(|line| line.trim().split_once(" = \"").map(|(name, _)| name.to_owned()));
+    let listed = listed.filter(|name| !name.starts_with("#["));
     let product: Vec<Source> =
         sources().into_iter().filter(|s| !s.is_test() && !s.path.starts_with("proto/points/")).collect();
     let unused: Vec<String> = listed

@@ -1,5 +1,8 @@
 //! Atomic transactions that acknowledge leases, publish messages and write KV keys.
 
+mod commit;
+pub(crate) mod coordination;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +16,6 @@ use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
 use serde::Serialize;
 
 use crate::consumer::{Delivery, PendingAck};
-use crate::coordination::Coordinated;
 use crate::core::Core;
 use crate::error::Error;
 use crate::json;
@@ -21,6 +23,9 @@ use crate::kv::KvEntry;
 use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
+pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS};
+use coordination::Coordinated;
+pub use coordination::EVENT;
 
 /// Builder for a set of operations that [`Transaction::commit`] applies atomically.
 ///

@@ -1,4 +1,4 @@
-//! Fan-in, and waiting for an event with a timeout, as steps of a transaction.
+//! Commits the steps of a fan-in or an event.
 //!
 //! Each keeps a JSON record in the key-value store. The commit reads the records, adds the writes and
 //! publishes that follow from them, and requires them to be unchanged. If one has changed, it starts again
@@ -9,38 +9,30 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use prost::Message as _;
+use bytes::Bytes;
 use quorate_proto::v1;
-use quorate_terms::limits::HEADERS_MAX;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::answers::MessageState;
-use crate::codec::Codec;
-use crate::consumer::Delivery;
 use crate::error::{Error, Reason, Unmet};
 use crate::kv::Kv;
-use crate::message::Message;
-use crate::queue::Queue;
+use crate::message::{self, Encoder, Meta};
+use crate::message_status;
 use crate::subscriptions::Subscriptions;
 use crate::transaction::Transaction;
-use crate::{json, message_status};
 
 /// Name of the header in which the message of [`Transaction::wait_for_event`] carries the event, as JSON.
 pub const EVENT: &str = "quorate-event";
 
 /// How long a finished record stays, to recognise repeats, and how long an event waits for its waiter.
 const KEPT: Duration = Duration::from_secs(7 * 86_400);
-const CHILDREN_MAX: u32 = 100_000;
-/// It has to fit in a header.
-const EVENT_BYTES_MAX: usize = 4096;
 const PAUSE_MS_MAX: u64 = 100;
 
 /// A step, with the key of its record.
-pub(crate) struct Coordinated(String, Step);
+pub(crate) struct Coordinated(pub(crate) String, pub(crate) Step);
 
-enum Step {
+pub(crate) enum Step {
     Child { index: u32, of: u32, then: Continuation },
     Wait { timeout: Duration, then: Continuation },
     Signal { event: String },
@@ -48,7 +40,7 @@ enum Step {
 
 /// A queue, and an encoded message in Base64.
 #[derive(Clone, Serialize, Deserialize)]
-struct Continuation {
+pub(crate) struct Continuation {
     queue: String,
     message: String,
 }
@@ -71,114 +63,28 @@ enum Record {
 }
 
 impl Continuation {
-    fn message(&self) -> v1::Message {
-        v1::Message::decode(&*STANDARD.decode(&self.message).unwrap_or_default()).unwrap_or_default()
+    pub(crate) fn new(queue: &str, encoded: &[u8]) -> Self {
+        Self { queue: queue.into(), message: STANDARD.encode(encoded) }
     }
 
-    fn publish(&self, parts: &mut v1::TransactRequest, change: impl FnOnce(&mut v1::Message)) {
-        let mut message = self.message();
-        change(&mut message);
-        parts.publish.push(v1::PublishTo {
-            queue: self.queue.clone(),
-            messages: vec![message.encode_to_vec().into()],
-        });
+    fn message(&self) -> (Meta, Bytes, String) {
+        message::decode(STANDARD.decode(&self.message).unwrap_or_default().into()).unwrap_or_default()
+    }
+
+    fn publish(&self, parts: &mut v1::TransactRequest, change: impl FnOnce(&mut Meta)) {
+        let (mut meta, body, content_type) = self.message();
+        change(&mut meta);
+        let messages = vec![Encoder::new(&content_type).encode(meta, body)];
+        parts.publish.push(v1::PublishTo { queue: self.queue.clone(), messages });
     }
 
     fn deliver(&self, parts: &mut v1::TransactRequest, event: &str) -> Record {
-        let header = v1::Header { name: EVENT.into(), value: event.to_owned().into() };
-        self.publish(parts, |message| message.headers.push(header));
+        self.publish(parts, |meta| meta.headers.push((EVENT.into(), event.to_owned().into())));
         Record::Delivered
     }
 }
 
 impl Transaction {
-    /// Marks child `index` (from 0) of the fan-in `name` as done. The transaction that completes all `of`
-    /// children, at most 100,000, publishes its `message`. A repeated child has no effect.
-    ///
-    /// The state is in the key `fan-in/NAME`, which expires seven days after completion.
-    ///
-    /// ```no_run
-    /// # use quorate_client::{Job, Transaction};
-    /// fn resized(job: Job<(u64, u32, u32)>) -> Transaction {
-    ///     let (album, index, photos) = job.value;
-    ///     let albums = job.client().queue::<u64>("albums");
-    ///     job.transaction().fan_in(&format!("album-{album}"), (index, photos), &albums, album)
-    /// }
-    /// ```
-    pub fn fan_in<T, C: Codec<T>>(
-        mut self,
-        name: &str,
-        (index, of): (u32, u32),
-        queue: &Queue<T, C>,
-        message: impl Into<Message<T>>,
-    ) -> Self {
-        let then = match index < of && of <= CHILDREN_MAX {
-            true => self.continuation(queue, message.into()),
-            false => Err(Error::Config(format!(
-                "fan-in {name:?}: child {index} of {of} is out of range; count from 0, up to {CHILDREN_MAX} children"
-            ))),
-        };
-        let step = self.encoded(then).map(|then| Step::Child { index, of, then });
-        self.with_step(format!("fan-in/{name}"), step)
-    }
-
-    /// Publishes `message` once: when the event `name` is [signalled](Self::signal), or else after `timeout`.
-    /// [`Delivery::event`] tells which. An event that was signalled up to seven days earlier counts.
-    ///
-    /// The state is in the key `event/NAME`. A name has one waiter. The message gets the id `event/NAME`, and
-    /// has at most 45 KiB.
-    pub fn wait_for_event<T, C: Codec<T>>(
-        mut self,
-        name: &str,
-        timeout: Duration,
-        queue: &Queue<T, C>,
-        message: impl Into<Message<T>>,
-    ) -> Self {
-        let mut message = message.into();
-        // A message that was passed on may carry an earlier event.
-        message.meta.headers.retain(|(name, _)| name != EVENT);
-        // Another id could belong to another message, which would swallow this one or be cancelled for it.
-        let own_id = std::mem::replace(&mut message.meta.id, format!("event/{name}"));
-        let refuse = |what| Err(Error::Config(format!("event {name:?}: the message cannot have {what}")));
-        let then = match &message.meta {
-            _ if !own_id.is_empty() => refuse("an id of its own"),
-            meta if meta.delay.is_some() || meta.deliver_at.is_some() => refuse("a delay of its own"),
-            meta if meta.headers.len() >= HEADERS_MAX => {
-                refuse("so many headers that the event's does not fit")
-            }
-            _ => self.continuation(queue, message),
-        };
-        let step = self.encoded(then).map(|then| Step::Wait { timeout, then });
-        self.with_step(format!("event/{name}"), step)
-    }
-
-    /// Signals the event `name` with a JSON value of at most 4 KiB. Only the first signal counts. It cancels
-    /// the waiter's timer, which needs the permissions `manage` and `peek` on the waiter's queue.
-    pub fn signal(mut self, name: &str, value: &impl Serialize) -> Self {
-        let event = json::encode(value).and_then(|event| match event.len() {
-            ..=EVENT_BYTES_MAX => Ok(String::from_utf8_lossy(&event).into_owned()),
-            bytes => Err(format!("the event {name:?} has {bytes} bytes; the limit is {EVENT_BYTES_MAX}")),
-        });
-        let step = self.encoded(event.map_err(Error::Encode)).map(|event| Step::Signal { event });
-        self.with_step(format!("event/{name}"), step)
-    }
-
-    fn with_step(mut self, key: String, step: Option<Step>) -> Self {
-        self.coordinated.extend(step.map(|step| Coordinated(key, step)));
-        self
-    }
-
-    fn continuation<T, C: Codec<T>>(
-        &self,
-        queue: &Queue<T, C>,
-        mut message: Message<T>,
-    ) -> Result<Continuation, Error> {
-        if let Some(context) = self.core.tracer.current() {
-            context.put_into(&mut message.meta);
-        }
-        Ok(Continuation { queue: queue.name().into(), message: STANDARD.encode(queue.encode(message)?) })
-    }
-
     /// Commits, and starts again while other clients change the records.
     pub(crate) async fn coordinate(&self) -> Result<v1::TransactResponse, Error> {
         let (deadline, mut longest_ms, mut checks_timers) = (self.core.calls.deadline(), 2, false);
@@ -210,7 +116,7 @@ impl Transaction {
             let (mut record, mut is_late) = (found.get(key).map(|entry| entry.json()).transpose()?, false);
             if let Some(Record::Waiting(then)) = record.as_ref().filter(|_| checks_timers) {
                 let subs = Subscriptions::new(self.core.calls.clone(), then.queue.clone()).list().await?;
-                let (id, sub) = (then.message().id, subs.first().map_or("", |sub| &sub.name));
+                let (id, sub) = (then.message().0.id, subs.first().map_or("", |sub| &sub.name));
                 let timer =
                     message_status::read(&self.core.calls, (&then.queue, sub), &id, Duration::ZERO).await?;
                 is_late = timer.is_none_or(|timer| timer.state != MessageState::Delayed);
@@ -260,8 +166,7 @@ impl Step {
                 Record::FanIn { of: *of, remaining, done: STANDARD.encode(done) }
             }
             (Self::Wait { timeout, then }, None) => {
-                let delay_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-                then.publish(parts, |message| message.delay_ms = delay_ms.max(1));
+                then.publish(parts, |meta| meta.delay = Some(Duration::from_millis(1).max(*timeout)));
                 *ttl = Some(timeout.saturating_add(KEPT));
                 Record::Waiting(then.clone())
             }
@@ -276,25 +181,12 @@ impl Step {
             (Self::Signal { event }, Some(Record::Waiting(then))) => {
                 parts.cancel.push(v1::Cancel {
                     queue: then.queue.clone(),
-                    id: then.message().id,
+                    id: then.message().0.id,
                     ..Default::default()
                 });
                 then.deliver(parts, event)
             }
             (Self::Signal { .. }, Some(record)) => record,
-        })
-    }
-}
-
-impl<T> Delivery<T> {
-    /// The event for which [`Transaction::wait_for_event`] published this message; `None` after a timeout.
-    ///
-    /// # Errors
-    /// [`Error::WrongType`].
-    pub fn event<E: DeserializeOwned>(&self) -> Result<Option<E>, Error> {
-        self.meta.header(EVENT).map(serde_json::from_slice).transpose().map_err(|error| Error::WrongType {
-            what: format!("the event of message {}", self.position),
-            problem: error.to_string(),
         })
     }
 }
