@@ -98,7 +98,8 @@ impl End {
     pub async fn reached(&self) -> Fatal {
         let mut ending = self.0.subscribe();
         loop {
-            if let Some(why) = ending.borrow_and_update().clone() {
+            let why = ending.borrow_and_update().clone();
+            if let Some(why) = why {
                 return why;
             }
             // The sender lives as long as this.

@@ -54,8 +54,10 @@ pub(crate) async fn watch(
         // leader until it can, or knows of none, when another has long been heard. Once that was told,
         // nothing older is.
         let known = (now.term, now.leader.unwrap_or(if now.mine { me } else { 0 }));
-        let before = (told.borrow().term, told.borrow().leader.unwrap_or(0));
-        if let Some(spoke) = *heard.borrow_and_update()
+        let last = told.borrow().clone();
+        let before = (last.term, last.leader.unwrap_or(0));
+        let spoke = *heard.borrow_and_update();
+        if let Some(spoke) = spoke
             && spoke > known
             && spoke >= before
         {

@@ -58,7 +58,8 @@ impl Service {
         }
         tracing::info!(to = peer.name, "transferring leadership on request");
         shard.replica.hand_over_to(*id, HAND_OVER_TIMEOUT).await;
-        match shard.leadership.borrow().leader {
+        let leader = shard.leadership.borrow().leader;
+        match leader {
             Some(leader) if leader == *id => Ok(peer.name.clone()),
             _ => {
                 Err(Unfit::new(&peer.name, "did not become leader in time: it is unreachable or lagging")

@@ -52,7 +52,8 @@ impl Replica {
     pub(super) async fn keep_up(self) {
         let mut last = self.0.upkeep.subscribe();
         while last.wait_for(|last| running(last).is_some()).await.is_ok() {
-            let Some(upkeep) = running(&last.borrow()) else { continue };
+            let now = last.borrow().clone();
+            let Some(upkeep) = running(&now) else { continue };
             let outcome = match upkeep.work {
                 Work::Compact => self.compact().await.map_err(|e| format!("was not compacted: {e}")),
                 Work::Scrub { bytes_per_second } => tokio::select! {

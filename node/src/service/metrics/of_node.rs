@@ -44,8 +44,8 @@ impl Service {
         if let Some(shard) = self.0.shards.get(crate::shards::FIRST) {
             of_replica(shard, samples);
             if shard.leadership.borrow().mine {
-                let is_refusing =
-                    shard.replica.refusal().borrow().is_some() || self.check_room(shard).is_err();
+                let is_short = shard.replica.refusal().borrow().is_some();
+                let is_refusing = is_short || self.check_room(shard).is_err();
                 samples.add(&m::REFUSING, &[&crate::shards::FIRST.to_string()], is_refusing.into());
                 of_members(shard, samples);
             }
@@ -57,8 +57,9 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
     let Ok(status) = shard.replica.status() else { return }; // it has stopped
     let (log, report) = (shard.replica.log(), status.report.unwrap_or_default());
     let (elections, leader_changes) = shard.replica.meters().leadership();
+    let leads = shard.leadership.borrow().mine;
     let figures: [(&'static Metric, u64); 18] = [
-        (&m::LEADER, shard.leadership.borrow().mine.into()),
+        (&m::LEADER, leads.into()),
         (&m::TERM, status.term),
         (&m::ELECTIONS, elections),
         (&m::LEADER_CHANGES, leader_changes),

@@ -94,6 +94,25 @@ fn nondeterministic_apis_are_confined_to_allowed_files() {
     );
 }
 
+/// Whether the guard of a `borrow()` on this line stays alive while other code runs.
+fn keeps_borrow_guard(line: &str) -> bool {
+    let Some(at) = line.find(".borrow()").or_else(|| line.find(".borrow_and_update()")) else { return false };
+    let expression = line[..at].rsplit('|').next().unwrap_or_default().trim_start();
+    expression.matches('(').count() > expression.matches(')').count()
+        || ["match ", "if let ", "while let "].iter().any(|keyword| expression.starts_with(keyword))
+}
+
+#[test]
+fn watch_values_are_copied_out_before_other_code_runs() {
+    assert!(keeps_borrow_guard("let progress = || (*written().borrow(), backlog());"));
+    let mut broken = Vec::new();
+    for source in sources().iter().filter(|s| !s.is_test() && !s.path.starts_with("sim/")) {
+        let lines = source.code().filter(|(_, line)| keeps_borrow_guard(line));
+        broken.extend(lines.map(|(number, line)| format!("{}:{number}: {}", source.path, line.trim())));
+    }
+    assert_none(&broken, "copy the value in its own `let`: a second borrow deadlocks if a sender is waiting");
+}
+
 /// Every `buggify("…")` of the product: where it stands and its name.
 fn sites() -> Vec<(String, String)> {
     let mut found = Vec::new();

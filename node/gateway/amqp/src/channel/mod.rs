@@ -87,10 +87,11 @@ impl Channel {
 
     async fn serve(&mut self, inbox: &mut UnboundedReceiver<Command>) -> Result {
         let shared = Arc::clone(&self.shared);
-        let (mut written, mut tick) =
-            (shared.outbox.written(), Box::pin(tokio::time::sleep(self.consumers.tick_interval())));
+        let (mut progress, mut tick) =
+            (shared.outbox.progress(), Box::pin(tokio::time::sleep(self.consumers.tick_interval())));
         loop {
-            self.consumers.acknowledge_written(*written.borrow_and_update());
+            progress.mark_unchanged();
+            self.consumers.acknowledge_written(shared.outbox.written());
             let is_full = shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
             let awaits_writer = is_full || self.consumers.awaits_writer(can_deliver);
@@ -120,7 +121,7 @@ impl Channel {
                     }
                     self.consumers.reap(false);
                 }
-                _ = written.changed(), if awaits_writer => {}
+                _ = progress.changed(), if awaits_writer => {}
                 () = shared.closing.cancelled(), if is_full => {}
             }
         }

@@ -54,7 +54,7 @@ pub(super) async fn revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -
 
 /// Returns when the client has read nothing for a while, and other consumers wait for memory.
 pub(super) async fn stalled(shared: &Shared) -> Exception {
-    let progress = || (*shared.outbox.written().borrow(), shared.outbox.backlog() > 0);
+    let progress = || (shared.outbox.written(), shared.outbox.backlog() > 0);
     loop {
         let before = progress();
         sleep(STALL_TIMEOUT).await;

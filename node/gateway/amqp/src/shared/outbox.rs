@@ -26,7 +26,8 @@ pub(crate) struct Outbox {
     waiting: Mutex<Vec<u8>>,
     /// Bytes ever added, and ever written.
     added: AtomicU64,
-    written: watch::Sender<u64>,
+    written: AtomicU64,
+    progress: watch::Sender<()>,
     /// Memory that is counted until so many bytes are written.
     charges: Mutex<Vec<(u64, Box<dyn Send + Sync>)>>,
     is_closed: AtomicBool,
@@ -83,14 +84,14 @@ impl Outbox {
     /// Keeps `charge` until the count of written bytes is `out_at`.
     pub(crate) fn hold(&self, charge: Box<dyn Send + Sync>, out_at: u64) {
         let mut charges = self.charges.lock();
-        if *self.written.borrow() < out_at {
+        if self.written() < out_at {
             charges.push((out_at, charge));
         }
     }
 
     /// Bytes that are not written yet.
     pub(crate) fn backlog(&self) -> u64 {
-        self.added.load(Ordering::Relaxed).saturating_sub(*self.written.borrow())
+        self.added.load(Ordering::Relaxed).saturating_sub(self.written())
     }
 
     /// The count of bytes that the writer has taken. The client may have them before they count as written.
@@ -100,8 +101,13 @@ impl Outbox {
     }
 
     /// The count of written bytes.
-    pub(crate) fn written(&self) -> watch::Receiver<u64> {
-        self.written.subscribe()
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Acquire)
+    }
+
+    /// Changes after every write.
+    pub(crate) fn progress(&self) -> watch::Receiver<()> {
+        self.progress.subscribe()
     }
 
     /// Returns a while after the socket has failed.
@@ -133,8 +139,8 @@ impl Outbox {
             std::mem::swap(&mut taken, &mut self.waiting.lock());
             io.write_all(&taken).await?;
             io.flush().await?;
-            self.written.send_modify(|written| *written += taken.len() as u64);
-            let written = *self.written.borrow();
+            let written = self.written.fetch_add(taken.len() as u64, Ordering::Release) + taken.len() as u64;
+            self.progress.send_replace(());
             self.charges.lock().retain(|(out_at, _)| *out_at > written);
             if is_last {
                 return Ok(());

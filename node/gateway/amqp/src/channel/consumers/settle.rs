@@ -67,7 +67,7 @@ impl Consumers {
 
     /// Waits until the next request sees the effect of all settles so far.
     pub(crate) async fn settled(&mut self) {
-        self.acknowledge_written(*self.shared.outbox.written().borrow());
+        self.acknowledge_written(self.shared.outbox.written());
         self.reap(false);
         for source in self.sources.values_mut() {
             if std::mem::take(&mut source.is_dirty) {
