@@ -201,6 +201,13 @@ impl Run<'_> {
             self.held.append(portion);
             return;
         }
+        // Before the settles, which would otherwise make room for a message that is not wanted.
+        if let Some(count) = self.args.count {
+            let left = u32::try_from(count - self.received).unwrap_or(u32::MAX);
+            if left < self.args.credit {
+                self.consumer.set_credit(left);
+            }
+        }
         for delivery in portion.drain(..) {
             if let Some(answer) = &self.args.reply {
                 let (position, token) = (delivery.position, delivery.token);
@@ -211,12 +218,6 @@ impl Run<'_> {
                 continue;
             }
             delivery.settle_later(self.outcome());
-        }
-        if let Some(count) = self.args.count {
-            let left = u32::try_from(count - self.received).unwrap_or(u32::MAX);
-            if left < self.args.credit {
-                self.consumer.set_credit(left);
-            }
         }
         let failures = self.consumer.failures();
         self.complain(&failures);
