@@ -2,59 +2,70 @@
 #
 # `job` identifies the cluster. `namespace` is the Kubernetes namespace, if any, kept for alert routing.
 #
-# Only the leader exports member and queue metrics, so these series move on failover. Expressions aggregate over all nodes,
-# and `keep_firing_for` covers the gap until the new leader is scraped.
+# Only a shard's leader exports its member and queue metrics, so these series move on failover. Expressions aggregate over all
+# nodes, and `keep_firing_for` covers the gap until the new leader is scraped.
+#
+# Disk metrics have a series per replica. Their alerts drop `shard`, so that a node raises one.
 groups:
   - name: quorate-cluster
     rules:
       - alert: QuorateNoLeader
-        # Also fires when all scrapes fail: series seen in the last 6 hours count as 0.
+        # `in_touch` holds if any shard of the node is in touch, so the leader's silent voters are counted too.
+        # Also fires when all scrapes fail: series of shard 0 seen in the last 6 hours count as 0. Those of data shards do not,
+        # because a shard that fails to form disappears. The last line covers a data shard whose nodes are all down.
         expr: |
           max by (job, namespace, shard) (
             quorate_leader * on (job, namespace, instance) group_left () quorate_ready{check="in_touch"}
-            or 0 * max_over_time(quorate_leader[6h])
+            unless on (job, namespace, instance, shard) (
+              2 * count by (job, namespace, instance, shard) (quorate_member_answers{role="voter"} == 0)
+              >= max by (job, namespace, instance, shard) (quorate_members{role="voter"})
+            )
+            or 0 * quorate_leader
+            or 0 * max_over_time(quorate_leader{shard="0"}[6h])
           ) == 0
+          or on (job, namespace) max by (job, namespace) (quorate_shards{state="leaderless"}) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has no leader"
-          description: "No node of {{ $labels.job }} has reported leading a majority for 1 minute. Nothing can be published or acknowledged."
+          summary: "{{ with $labels.shard }}Shard {{ . }}{{ else }}A data shard{{ end }} of {{ $labels.job }} has no leader"
+          description: "No node of {{ $labels.job }} has reported leading a majority of the shard for 1 minute. Nothing can be published or acknowledged in its namespaces."
           runbook_url: docs/operations/runbooks/QuorateNoLeader.md
       - alert: QuorateQuorumCritical
         expr: |
-          max by (job, namespace) (quorate_members{role="voter"})
-            - count by (job, namespace) (max by (job, namespace, member) (quorate_member_answers{role="voter"}) == 0)
-          == floor(max by (job, namespace) (quorate_members{role="voter"}) / 2) + 1
+          max by (job, namespace, shard) (quorate_members{role="voter"})
+            - count by (job, namespace, shard) (max by (job, namespace, shard, member) (quorate_member_answers{role="voter"}) == 0)
+          == floor(max by (job, namespace, shard) (quorate_members{role="voter"}) / 2) + 1
         for: 10m
         keep_firing_for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} loses its quorum if one more node fails"
-          description: "Only {{ $value }} voters of {{ $labels.job }} are reachable, the minimum for a quorum."
+          summary: "Shard {{ $labels.shard }} of {{ $labels.job }} loses its quorum if one more node fails"
+          description: "Only {{ $value }} voters of shard {{ $labels.shard }} of {{ $labels.job }} are reachable, the minimum for a quorum."
           runbook_url: docs/operations/runbooks/QuorateQuorumCritical.md
       - alert: QuorateMemberSilent
-        expr: max by (job, namespace, member) (quorate_member_answers) == 0
+        # One alert for a node, however many of its shards miss it.
+        expr: min by (job, namespace, member) (max by (job, namespace, shard, member) (quorate_member_answers)) == 0
         for: 5m
         keep_firing_for: 2m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.job }} is unreachable"
-          description: "The leader of {{ $labels.job }} has had no response from {{ $labels.member }} for 5 minutes."
+          description: "A leader in {{ $labels.job }} has had no response from {{ $labels.member }} for 5 minutes."
           runbook_url: docs/operations/runbooks/QuorateMemberSilent.md
       - alert: QuorateMemberLags
         expr: |
-          max by (job, namespace, member) (quorate_member_lag_entries) > 10000
-          and max by (job, namespace, member) (quorate_member_answers) == 1
+          max by (job, namespace, shard, member) (quorate_member_lag_entries) > 10000
+          and max by (job, namespace, shard, member) (quorate_member_answers) == 1
         for: 10m
         keep_firing_for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.job }} has high replication lag"
-          description: "{{ $labels.member }} is reachable but {{ $value }} log entries behind the leader."
+          summary: "{{ $labels.member }} of {{ $labels.job }} has high replication lag in shard {{ $labels.shard }}"
+          description: "{{ $labels.member }} is reachable but {{ $value }} log entries behind the leader of shard {{ $labels.shard }}."
           runbook_url: docs/operations/runbooks/QuorateMemberLags.md
       - alert: QuorateNodeNotReady
         expr: min without (check) (quorate_ready) == 0
@@ -73,8 +84,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} has frequent leader elections"
-          description: "The Raft term of {{ $labels.job }} increased by {{ $value }} in 30 minutes."
+          summary: "Shard {{ $labels.shard }} of {{ $labels.job }} has frequent leader elections"
+          description: "The Raft term of shard {{ $labels.shard }} of {{ $labels.job }} increased by {{ $value }} in 30 minutes."
           runbook_url: docs/operations/runbooks/QuorateLeadershipUnstable.md
       - alert: QuorateClusterChanged
         expr: |
@@ -105,8 +116,54 @@ groups:
           severity: warning
         annotations:
           summary: "Clock skew in {{ $labels.job }}"
-          description: "The clock of {{ $labels.member }} has differed from that of the leader of {{ $labels.job }} by more than 1 second for 5 minutes (currently {{ $value | humanizeDuration }})."
+          description: "The clock of {{ $labels.member }} has differed from that of a leader in {{ $labels.job }} by more than 1 second for 5 minutes (currently {{ $value | humanizeDuration }})."
           runbook_url: docs/operations/runbooks/QuorateClocksDiffer.md
+
+  - name: quorate-shards
+    rules:
+      - alert: QuorateNodeDown
+        # Unlike QuorateMemberSilent, this covers data nodes that have no replica.
+        expr: max by (job, namespace) (quorate_nodes{state="down"}) > 0
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes of {{ $labels.job }} are down"
+          description: "{{ $value }} nodes of {{ $labels.job }} do not report to the leader of shard 0."
+          runbook_url: docs/operations/runbooks/QuorateNodeDown.md
+      - alert: QuorateCatalogueOld
+        expr: quorate_catalogue_age_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} of {{ $labels.job }} is cut off from shard 0"
+          description: "{{ or $labels.pod $labels.instance }} has not reached the leader of shard 0 for {{ $value | humanizeDuration }}. It may accept revoked credentials."
+          runbook_url: docs/operations/runbooks/QuorateCatalogueOld.md
+      - alert: QuorateShardsLagging
+        expr: max by (job, namespace) (quorate_shards{state="lagging"}) > 0
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Data shards of {{ $labels.job }} lag behind the catalogue"
+          description: "{{ $value }} data shards of {{ $labels.job }} have not confirmed the current users and namespaces. They may accept revoked credentials."
+          runbook_url: docs/operations/runbooks/QuorateShardsLagging.md
+      - alert: QuorateShardStuck
+        # A long rebalance is not stuck while new replicas keep appearing.
+        expr: |
+          max by (job, namespace, state) (quorate_shards{state=~"moving|forming"}) > 0
+          unless on (job, namespace) (quorate_leader unless quorate_leader offset 30m)
+        for: 30m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A shard of {{ $labels.job }} is stuck {{ $labels.state }}"
+          description: "{{ $value }} data shards of {{ $labels.job }} are {{ $labels.state }}, and no new replica has started for at least 30 minutes."
+          runbook_url: docs/operations/runbooks/QuorateShardStuck.md
 
   - name: quorate-disks
     rules:
@@ -121,10 +178,10 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} is rejecting publishes: out of disk space"
-          description: "The leader of {{ $labels.job }} is out of disk space, or too few voters have space to form a majority."
+          description: "A leader in {{ $labels.job }} is out of disk space, or too few of its voters have space to form a majority."
           runbook_url: docs/operations/runbooks/QuorateNewBytesRefused.md
       - alert: QuorateDiskShort
-        expr: quorate_room_bytes < quorate_reserve_bytes
+        expr: min without (shard) (quorate_room_bytes < quorate_reserve_bytes)
         for: 5m
         labels:
           severity: critical
@@ -133,7 +190,9 @@ groups:
           description: "{{ or $labels.pod $labels.instance }} has {{ $value | humanize1024 }}B available, less than its reserve."
           runbook_url: docs/operations/runbooks/QuorateDiskShort.md
       - alert: QuorateDiskLow
-        expr: quorate_room_bytes < 2 * quorate_reserve_bytes and quorate_room_bytes >= quorate_reserve_bytes
+        expr: |
+          min without (shard) (quorate_room_bytes < 2 * quorate_reserve_bytes)
+          unless min without (shard) (quorate_room_bytes < quorate_reserve_bytes)
         for: 10m
         labels:
           severity: warning
@@ -143,10 +202,13 @@ groups:
           runbook_url: docs/operations/runbooks/QuorateDiskLow.md
       - alert: QuorateDiskFills
         # Two windows, so that the log's cycle of growth and purging is not taken for a trend.
+        # A replica that has moved away has no current reserve, and so drops out.
         expr: |
-          predict_linear(quorate_room_bytes[6h], 24 * 3600) < quorate_reserve_bytes
-          and predict_linear(quorate_room_bytes[1h], 24 * 3600) < quorate_reserve_bytes
-          and quorate_room_bytes >= 2 * quorate_reserve_bytes
+          min without (shard) (
+            predict_linear(quorate_room_bytes[6h], 24 * 3600) < quorate_reserve_bytes
+            and predict_linear(quorate_room_bytes[1h], 24 * 3600) < quorate_reserve_bytes
+            and quorate_room_bytes >= 2 * quorate_reserve_bytes
+          )
         for: 1h
         labels:
           severity: warning
@@ -155,7 +217,7 @@ groups:
           description: "At the recent rate of growth, {{ or $labels.pod $labels.instance }} will reach its disk reserve within 24 hours."
           runbook_url: docs/operations/runbooks/QuorateDiskFills.md
       - alert: QuorateLogStalled
-        expr: quorate_log_stalled_seconds >= 5
+        expr: max without (shard) (quorate_log_stalled_seconds) >= 5
         for: 1m
         labels:
           severity: critical
