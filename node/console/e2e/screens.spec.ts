@@ -1,5 +1,5 @@
 import type { Page } from '@playwright/test';
-import type { Api } from './support/api';
+import { Api } from './support/api';
 import { button, dialog, expect, expectAccessible, field, link, rows, test } from './support/test';
 
 /** Each screen, with a text that appears once it has its data. */
@@ -23,6 +23,7 @@ const SCREENS = {
   consumers: 'worker-1',
   kv: 'stock',
   cluster: 'n3',
+  namespaces: 'default',
   users: '',
   audit: 'create-queue',
   'api?contains=kv': '/v1/kv',
@@ -62,6 +63,17 @@ test('no screen has axe findings, in either theme', async ({ page, api, open }) 
   await button(page, 'Discard all').click();
   await expect(dialog(page)).toContainText('Dry run');
   await expectAccessible(page, 'a confirmation');
+});
+
+test('every screen shows a data shard through a node without replicas', async ({ page, ownCluster }) => {
+  const api = new Api(ownCluster.url(), 'shop');
+  await api.call('PUT', 'namespaces/shop?partitions=1', {});
+  await api.call('PUT', 'cluster/balancing', { paused: true });
+  await ownCluster.addDataNodes();
+  const open = async (place: string) => {
+    await page.goto(`${ownCluster.url('d4')}#/${place}${place.includes('?') ? '&' : '?'}namespace=shop`);
+  };
+  await tour(page, api, open, () => expect(page.getByText('Not up to date')).toHaveCount(0));
 });
 
 for (const locale of ['en-US', 'ru-RU']) {

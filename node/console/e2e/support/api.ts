@@ -16,7 +16,7 @@ export class Api {
 
   request(method: string, path: string, json?: unknown, headers = {}) {
     const url = new URL(`v1/${path}`, this.url);
-    if (!/^(cluster|users|namespaces)/.test(path)) url.searchParams.set('namespace', this.namespace);
+    if (!/^(cluster|shards|users|namespaces)/.test(path)) url.searchParams.set('namespace', this.namespace);
     const body = json instanceof Buffer ? new Uint8Array(json) : JSON.stringify(json);
     return fetch(url, { method, body, headers: { 'Content-Type': 'application/json', ...this.headers, ...headers } });
   }

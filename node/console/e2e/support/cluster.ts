@@ -20,6 +20,8 @@ async function freeAddresses(count: number): Promise<string[]> {
 }
 
 const NAMES = ['n1', 'n2', 'n3'];
+const DATA_NODES = ['d4', 'd5'];
+const ALL = [...NAMES, ...DATA_NODES];
 
 /** Three nodes in separate processes, on free loopback ports. */
 export class Cluster {
@@ -28,15 +30,21 @@ export class Cluster {
   private processes = new Map<string, ChildProcess>();
 
   private address(name: string, kind: 'client' | 'peer' | 'http') {
-    return this.addresses[NAMES.indexOf(name) * 3 + ['client', 'peer', 'http'].indexOf(kind)];
+    return this.addresses[ALL.indexOf(name) * 3 + ['client', 'peer', 'http'].indexOf(kind)];
   }
 
   url = (name = 'n1') => `http://${this.address(name, 'http')}/`;
 
   async start() {
-    this.addresses = await freeAddresses(NAMES.length * 3);
-    for (const name of NAMES) this.run(name);
-    for (const name of NAMES) {
+    this.addresses = await freeAddresses(ALL.length * 3);
+    await this.launch(NAMES);
+  }
+
+  addDataNodes = () => this.launch(DATA_NODES);
+
+  private async launch(names: string[]) {
+    for (const name of names) this.run(name);
+    for (const name of names) {
       const status = () =>
         fetch(`${this.url(name)}v1/overview`).then(
           (response) => response.status,
@@ -53,7 +61,10 @@ export class Cluster {
       'client-addr': this.address(name, 'client'),
       'peer-addr': this.address(name, 'peer'),
       'http-addr': this.address(name, 'http'),
-      bootstrap: NAMES.map((it) => `${it}=${this.address(it, 'peer')}`).join(','),
+      ...(NAMES.includes(name)
+        ? { bootstrap: NAMES.map((it) => `${it}=${this.address(it, 'peer')}`).join(',') }
+        : { join: this.address('n1', 'peer'), zone: `zone-${name}` }),
+      'voters-max': NAMES.length,
       log: 'error',
     };
     const flags = Object.entries(options).map(([option, value]) => `--${option}=${value}`);
@@ -78,7 +89,7 @@ export class Cluster {
   }
 
   async remove() {
-    await Promise.all(NAMES.map((name) => this.kill(name)));
+    await Promise.all(ALL.map((name) => this.kill(name)));
     rmSync(this.directory, { recursive: true });
   }
 }

@@ -27,7 +27,7 @@ async function withCluster(use: (cluster: Cluster) => Promise<void>) {
 }
 
 interface Fixtures {
-  /** Works in a namespace of this test alone. */
+  /** Works in a namespace of this test alone, which `CONSOLE_IN_DATA_SHARD=1` puts into a data shard. */
   api: Api;
   /** Opens a screen in that namespace. */
   open: (place: string) => Promise<void>;
@@ -45,7 +45,8 @@ export const test = base.extend<Fixtures, { cluster: Cluster }>({
 
   async api({ cluster }, use, { testId }) {
     const api = new Api(cluster.url(), `test-${testId.slice(-8)}`);
-    await api.call('PUT', `namespaces/${api.namespace}`, {});
+    const placing = process.env.CONSOLE_IN_DATA_SHARD ? '?partitions=1' : '';
+    await api.call('PUT', `namespaces/${api.namespace}${placing}`, {});
     await use(api);
   },
 

@@ -1,9 +1,10 @@
 import type { Bytes } from '../lib/bytes';
 import type { Params } from '../lib/query';
-import { send, sendForBytes, urlOf, type Call } from './client';
+import { isSharded } from '../lib/shards';
+import { asApiError, send, sendForBytes, urlOf, type Call } from './client';
 import type { OpenApi } from './openapi';
 import { exchangePath, messagePath, queuePath, scoped, subPath } from './paths';
-import type { Schemas, Source } from './types';
+import type { Cluster, Schemas, Source } from './types';
 
 /** Something to load. Queries with the same id load the same thing. */
 export interface Query<T> {
@@ -41,11 +42,24 @@ function scan<T extends { next?: number | null }>(
 }
 
 export const identity = () => get<'Identity'>({ path: 'session' });
-export const cluster = () => get<'Cluster'>({ path: 'cluster' });
-export const namespaces = () => get<'Namespaces'>({ path: 'namespaces' });
+export const shards = () => get<'Shards'>({ path: 'shards' });
+export const namespaces = (after?: string) => get<'Namespaces'>({ path: 'namespaces', params: { after } });
 export const users = (after?: string) => get<'Users'>({ path: 'users', params: { after } });
 export const audit = (params: Params) => get<'AuditLog'>({ path: 'audit', params: { ...params, limit: PAGE_ROWS } });
 export const openApi = () => query<OpenApi>({ path: 'openapi.json' });
+
+export const cluster = (): Query<Cluster> => ({
+  id: 'cluster',
+  async load(signal) {
+    // During an upgrade, a load balancer may pick a node whose release has no shards.
+    const unlessMissing = (thrown: unknown) => (asApiError(thrown).status === 404 ? undefined : Promise.reject(thrown));
+    const [status, layout] = await Promise.all([
+      send<Schemas['Cluster']>({ path: 'cluster' }, signal),
+      shards().load(signal).catch(unlessMissing),
+    ]);
+    return layout && isSharded(layout) ? { ...status, layout } : status;
+  },
+});
 
 export const overview = () => get<'Overview'>(scoped('overview'));
 export const queues = (params: Params) => get<'Queues'>(scoped('queues', params));

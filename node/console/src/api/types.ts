@@ -2,13 +2,13 @@ import type { components } from './schema';
 
 export type Schemas = components['schemas'];
 
-export type Cluster = Schemas['Cluster'];
 export type Content = Schemas['Content'];
 export type Entry = Schemas['Entry'];
 export type Excerpt = Schemas['Excerpt'];
 export type FoundMessage = Schemas['FoundMessage'];
 export type Grant = Schemas['Grant'];
 export type Identity = Schemas['Identity'];
+export type Layout = Schemas['Shards'];
 export type Member = Schemas['Member'];
 export type Message = Schemas['Message'];
 export type NewMessage = Schemas['NewMessage'];
@@ -20,6 +20,7 @@ export type Progress = Schemas['Progress'];
 export type Queue = Schemas['Queue'];
 export type QueueSettings = Schemas['QueueSettings'];
 export type Schedule = Schemas['Schedule'];
+export type Shard = Schemas['Shard'];
 export type State = Schemas['State'];
 export type Stats = Schemas['Stats'];
 export type Subscription = Schemas['Subscription'];
@@ -27,6 +28,9 @@ export type SubscriptionOptions = Schemas['SubscriptionOptions'];
 export type SubscriptionSettings = Schemas['SubscriptionSettings'];
 export type UnparkRequest = Schemas['UnparkRequest'];
 export type User = Schemas['User'];
+
+/** `layout` is absent if there are neither data shards nor data nodes. */
+export type Cluster = Schemas['Cluster'] & { layout?: Layout };
 
 /** Progress and result are JSON text, because parsing them would round large numbers. */
 export type Status = Omit<Schemas['MessageStatus'], 'progress' | 'result'> & { progress?: string; result?: string };

@@ -7,15 +7,17 @@
 </script>
 
 {#if cluster.status}
-  {const { level, up, spare } = $derived(healthOf(cluster.status))}
-  {const { leader, members, release } = $derived(cluster.status)}
+  {const { level, up, spare, stopped } = $derived(healthOf(cluster.status))}
+  {const { leader, members, release, layout } = $derived(cluster.status)}
   <p class="card row {TONES[level]}">
     <span class="dot"></span>
-    <b class="strong toned">{t(`cluster.${level}`)}</b>
+    <b class="strong toned">
+      {layout && level === 'down' ? t('shard.stopped', { ids: stopped.join(', ') }) : t(`cluster.${level}`)}
+    </b>
     <span class="muted">
-      {t('cluster.up', { up, all: members.length })}
+      {t(layout ? 'node.count' : 'cluster.up', { up, all: members.length })}
       {#if level !== 'down'}
-        · {t('cluster.leader', { leader })} ·
+        · {layout ? t('shard.count', { n: layout.shards.length }) : t('cluster.leader', { leader })} ·
         {spare > 0 ? t('cluster.spare', { n: spare }) : t('cluster.noSpare')}
       {/if}
       · v{release}

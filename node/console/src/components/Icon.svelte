@@ -8,6 +8,7 @@
     consumers: 'M12 3v11M8 10l4 4 4-4M4 15v5h16v-5',
     kv: 'M8 11a4.500 4.500 0 1 0 0 9 4.500 4.500 0 0 0 0-9M11 12l9-9M16 7l3 3',
     cluster: 'M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3',
+    namespaces: 'M3 5h6l2 3h10v11H3z',
     users: 'M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c0-8 16-8 16 0',
     audit: 'M6 3h9l4 4v14H6zM10 12h5M10 16h5',
     api: 'm8 7-5 5 5 5M16 7l5 5-5 5M13 5l-2 14',

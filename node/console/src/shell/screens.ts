@@ -2,10 +2,11 @@ import type { Component } from 'svelte';
 import type { IconName } from '../components/Icon.svelte';
 import ApiReference from '../screens/api/ApiReference.svelte';
 import Audit from '../screens/Audit.svelte';
-import Cluster from '../screens/Cluster.svelte';
+import Cluster from '../screens/cluster/Cluster.svelte';
 import Consumers from '../screens/consumers/Consumers.svelte';
 import Exchanges from '../screens/exchanges/Exchanges.svelte';
 import Kv from '../screens/kv/Kv.svelte';
+import Namespaces from '../screens/namespaces/Namespaces.svelte';
 import Overview from '../screens/overview/Overview.svelte';
 import Publish from '../screens/publish/Publish.svelte';
 import Queues from '../screens/queues/Queues.svelte';
@@ -22,6 +23,7 @@ export const SCREENS = [
   { id: 'consumers', letter: 'n', view: Consumers },
   { id: 'kv', letter: 'v', view: Kv },
   { id: 'cluster', letter: 'c', view: Cluster },
+  { id: 'namespaces', letter: 'm', view: Namespaces },
   { id: 'users', letter: 'u', view: Users },
   { id: 'audit', letter: 'l', view: Audit },
   { id: 'api', letter: 'a', view: ApiReference },

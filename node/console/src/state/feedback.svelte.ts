@@ -7,6 +7,8 @@ export interface Question {
   text: string;
   verb: string;
   command: Command;
+  /** Replaces sending the command. It may return the text that reports success. */
+  perform?: () => Promise<string | void>;
   danger?: boolean;
   /** What the user has to type first. */
   typeName?: string;

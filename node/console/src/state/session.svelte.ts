@@ -9,6 +9,13 @@ onUnauthorized(() => {
   session.identity = undefined;
 });
 
+/** Whether the user may administer the cluster. Without users, everyone may. */
+export function isAdmin(): boolean {
+  if (!session.identity) return false;
+  const { user } = session.identity;
+  return !user || user.grants.some((it) => it.namespace === '*' && it.permissions.includes('admin'));
+}
+
 export type Credentials = { user: string; password: string } | { token: string };
 
 /** Exchanges the credentials for an HttpOnly cookie; the page keeps no secret. */

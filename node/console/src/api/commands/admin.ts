@@ -14,6 +14,29 @@ export const drain = (member: string, drained: boolean): Command => ({
   cli: { name: drained ? 'cluster drain' : 'cluster undrain', operands: [member] },
 });
 
+export const removeNode = (node: string): Command => ({
+  call: { method: 'DELETE', path: path`cluster/members/${node}` },
+  cli: { name: 'cluster remove', operands: [node] },
+});
+
+export const moveReplica = (shard: number, from: string, to: string): Command => ({
+  call: { method: 'POST', path: path`shards/${shard}/move`, json: { from, to } },
+  cli: { name: 'shard move', operands: [shard], options: { from, to } },
+});
+
+export const setBalancing = (paused: boolean): Command => ({
+  call: { method: 'PUT', path: 'cluster/balancing', json: { paused } },
+  cli: { name: 'cluster rebalance', operands: [], options: { pause: paused, resume: !paused } },
+});
+
+export function createNamespace(name: string, inDataShard: boolean): Command {
+  const placing = { partitions: inDataShard ? 1 : undefined };
+  return {
+    call: { method: 'PUT', path: path`namespaces/${name}`, params: placing, json: {} },
+    cli: { name: 'namespace create', operands: [name], options: placing },
+  };
+}
+
 const ADMINISTRATOR: Grant = { namespace: '*', pattern: '*', permissions: ['admin'] };
 const PASSWORD_FILE = 'password.txt';
 

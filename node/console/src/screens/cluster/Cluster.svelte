@@ -1,15 +1,19 @@
 <script lang="ts">
-  import { drain, transferLeader } from '../api/commands/admin';
-  import * as reads from '../api/reads';
-  import Count from '../components/Count.svelte';
-  import HealthLine from '../components/HealthLine.svelte';
-  import Loaded from '../components/Loaded.svelte';
-  import Page from '../components/Page.svelte';
-  import Table from '../components/Table.svelte';
-  import { t, word } from '../i18n';
-  import { bytes, dateTime } from '../i18n/format';
-  import { ask } from '../state/feedback.svelte';
-  import { poll } from '../state/poll.svelte';
+  import { transferLeader } from '../../api/commands/admin';
+  import * as reads from '../../api/reads';
+  import Count from '../../components/Count.svelte';
+  import HealthLine from '../../components/HealthLine.svelte';
+  import Loaded from '../../components/Loaded.svelte';
+  import Page from '../../components/Page.svelte';
+  import Table from '../../components/Table.svelte';
+  import { t, word } from '../../i18n';
+  import { bytes, dateTime } from '../../i18n/format';
+  import { ask } from '../../state/feedback.svelte';
+  import { poll } from '../../state/poll.svelte';
+  import DrainButton from './DrainButton.svelte';
+  import Moves from './Moves.svelte';
+  import Nodes from './Nodes.svelte';
+  import Shards from './Shards.svelte';
 
   const status = poll(reads.cluster);
   const FIGURES = ['cluster.term', 'cluster.lag', 'cluster.state', 'cluster.free'] as const;
@@ -21,16 +25,6 @@
       verb: t('cluster.promote'),
       command: transferLeader(name),
     });
-
-  const drainVerb = (drained: boolean) => t(drained ? 'cluster.drain' : 'cluster.undrain');
-
-  const setDrained = (name: string, drained: boolean) =>
-    ask({
-      title: `${drainVerb(drained)} ${name}`,
-      text: t(drained ? 'cluster.drainText' : 'cluster.undrainText'),
-      verb: drainVerb(drained),
-      command: drain(name, drained),
-    });
 </script>
 
 <Page title={t('nav.cluster')}>
@@ -38,8 +32,15 @@
   <Loaded from={status}>
     {#snippet children(cluster)}
       {const committed = $derived(Math.max(...cluster.members.map((it) => it.report?.committed ?? 0)))}
+      {const label = $derived(t(cluster.layout ? 'cluster.firstMembers' : 'cluster.members'))}
+      {#if cluster.layout}
+        <Nodes layout={cluster.layout} members={cluster.members} />
+        <Moves layout={cluster.layout} />
+        <Shards layout={cluster.layout} />
+        <h2>{label}</h2>
+      {/if}
       <Table
-        label={t('cluster.members')}
+        {label}
         columns={[
           t('common.name'),
           t('cluster.role'),
@@ -47,7 +48,7 @@
           ...FIGURES.map((it) => ({ label: t(it), numeric: true })),
           '',
         ]}
-        rows={cluster.members}
+        rows={cluster.members.filter((it) => !it.data_node)}
         id={(it) => it.id}
       >
         {#snippet cells({ name, client_addr, voter, report })}
@@ -71,7 +72,7 @@
               {#if voter && name !== cluster.leader && !report.drained}<button onclick={() => promote(name)}>
                   {t('cluster.promote')}
                 </button>{/if}
-              <button onclick={() => setDrained(name, !report.drained)}>{drainVerb(!report.drained)}</button>
+              {#if !cluster.layout}<DrainButton {name} drained={report.drained} />{/if}
             </td>
           {:else}
             <td colspan={FIGURES.length + 1}></td>
