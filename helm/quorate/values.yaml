@@ -1,7 +1,16 @@
 # The values table in README.md is generated from the comments that start with `# --`.
 
-# -- Number of nodes: 1, 3, 5, 7 or 9. Three tolerate one failure, five tolerate two
+# -- Number of nodes: 1, 3, 5, 7 or 9; with `votersMax`, also any other number from 3
 replicaCount: 3
+# -- Voters of shard 0: 3 tolerate one failure, 5 tolerate two. Further pods hold only data shards. With 0, every
+# pod votes. Changes trigger a rolling restart
+votersMax: 0
+
+zones:
+  # -- Pod label that names the pod's zone, such as `topology.kubernetes.io/zone`
+  podLabel: ""
+  # -- Zones of pods 0, 1, 2 and so on; the list repeats. It describes where the pods run, and does not place them
+  byOrdinal: []
 
 bootstrap:
   # -- Form a cluster when all initial pods are new. Set to `false` after installation, so that losing every
@@ -117,7 +126,7 @@ external:
   # -- External host name of each pod. `$(POD_NAME)`, `$(POD_INDEX)` and `$(HOST_IP)` are expanded. Defaults
   # to `$(HOST_IP)` for `NodePort`
   host: ""
-  # -- Node port of pod 0, a multiple of 10; pod N adds N
+  # -- Node port of pod 0, a multiple of 10; pod N adds N. This allows at most ten pods
   nodePortBase: 30400
   # -- Annotations of each external Service; `$(POD_NAME)` is expanded
   annotations: {}
@@ -142,6 +151,8 @@ terminationGracePeriodSeconds: 60
 scaleDown:
   # -- Hook that removes members before scaling down: `auto`, `always` (every upgrade) or `never`
   hook: auto
+  # -- Time the hook may take, including moving replicas. Helm's `--timeout` (5 minutes) must be longer
+  deadlineSeconds: 240
 
 # -- Spreading across hosts and zones: `soft` (preferred), `hard` (one pod per host required) or `none`
 spread: soft

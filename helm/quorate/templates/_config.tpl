@@ -27,6 +27,9 @@ tls-client-ca = "/etc/quorate/client-ca/ca.crt"
 {{- if .Values.auth.existingSecret }}
 first-token-file = "/etc/quorate/auth/token"
 {{- end }}
+{{- with int .Values.votersMax }}
+voters-max = "{{ . }}"
+{{- end }}
 {{- /* Helm reads a number as a fraction, and would write a large one as 1e+06. */}}
 {{- range $key, $value := .Values.config }}
 {{ $key }} = {{ kindIs "float64" $value | ternary (int64 $value | toString) (toString $value) | quote }}

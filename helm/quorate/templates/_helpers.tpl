@@ -94,6 +94,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ join "," $addresses }}
 {{- end -}}
 
+{{/* How many pods get a name in the certificate, and a file with their zone. It grows in large steps, so that new pods
+rarely wait for either. */}}
+{{- define "quorate.podsPrepared" -}}
+{{- if .Values.votersMax }}{{ mul 64 (div (add .Values.replicaCount 63) 64) }}{{ else }}9{{ end -}}
+{{- end -}}
+
 {{/* `helm upgrade --reuse-values` ignores this chart's values.yaml. Templates therefore repeat the default
 of every value that was added after the first release. */}}
 {{- define "quorate.hasPeerServices" -}}

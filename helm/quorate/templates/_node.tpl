@@ -10,6 +10,12 @@ metadata:
     {{- end }}
   annotations:
     checksum/config: {{ print (include "quorate.config" .) (include "quorate.amqpPolicy" .) | sha256sum }}
+    {{- with (.Values.zones).byOrdinal }}
+    checksum/zones: {{ join "," . | sha256sum | quote }}
+    {{- end }}
+    {{- with int .Values.votersMax }}
+    config/voters-max: "{{ . }}"
+    {{- end }}
     {{- range $key, $value := .Values.podAnnotations }}
     {{ $key }}: {{ $value | quote }}
     {{- end }}
@@ -71,7 +77,7 @@ spec:
 {{- define "quorate.container" -}}
 image: {{ include "quorate.image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-args: [serve, --config, /etc/quorate/config/quorate.toml]
+args: [serve, --config, /etc/quorate/config/{{ if (.Values.zones).byOrdinal }}$(POD_NAME){{ else }}quorate{{ end }}.toml]
 env:
   {{- include "quorate.variables" . | nindent 2 }}
 ports:
@@ -167,6 +173,12 @@ timeoutSeconds: 3
   valueFrom:
     fieldRef:
       fieldPath: metadata.uid
+{{- with (.Values.zones).podLabel }}
+- name: QUORATE_ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['{{ . }}']
+{{- end }}
 - name: QUORATE_ADVERTISE_PEER_ADDR
   value: $(POD_NAME).{{ include "quorate.podDomain" . }}:7401
 {{- if include "quorate.hasPeerServices" . }}

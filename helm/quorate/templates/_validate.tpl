@@ -3,6 +3,7 @@
 {{- $tls := include "quorate.tlsSecret" . -}}
 {{- $replicas := int .Values.replicaCount -}}
 {{- $expect := int .Values.bootstrap.expect -}}
+{{- include "quorate.validateScale" . -}}
 {{- if and .Release.IsInstall .Values.bootstrap.enabled (lt $replicas $expect) -}}
 {{- fail (printf "bootstrap.expect is %d, so the cluster needs %d pods to form, but replicaCount is %d: set bootstrap.expect=%d" $expect $expect $replicas $replicas) -}}
 {{- end -}}
@@ -32,5 +33,38 @@
 {{- end -}}
 {{- if and (eq .Values.external.type "LoadBalancer") (not .Values.external.host) -}}
 {{- fail "external.type=LoadBalancer needs external.host, the external host name of each pod, such as $(POD_NAME).queues.example.com" -}}
+{{- end -}}
+{{- /* A pod advertises its port by appending its ordinal to the first digits of external.nodePortBase. */ -}}
+{{- if and (eq .Values.external.type "NodePort") (gt $replicas 10) -}}
+{{- fail (printf "external.type=NodePort supports at most 10 pods, but replicaCount is %d: use external.type=LoadBalancer, or one address for all pods with service.type=NodePort" $replicas) -}}
+{{- end -}}
+{{- if and (.Values.zones).podLabel (.Values.zones).byOrdinal -}}
+{{- fail "zones.podLabel and zones.byOrdinal are both set: set only one of them" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Scaling down removes the last pods, so the voters of shard 0 must be the first ones. */}}
+{{- define "quorate.validateScale" -}}
+{{- $replicas := int .Values.replicaCount -}}
+{{- $expect := int .Values.bootstrap.expect -}}
+{{- $voters := int .Values.votersMax -}}
+{{- if or (eq $replicas 2) (and (not $voters) (not (has $replicas (list 1 3 5 7 9)))) -}}
+{{- fail (printf "replicaCount is %d, but must be one of 1, 3, 5, 7, 9. With votersMax=3 or votersMax=5, it may be any number from 3" $replicas) -}}
+{{- end -}}
+{{- if and $voters .Values.bootstrap.enabled (gt $expect $voters) -}}
+{{- fail (printf "bootstrap.expect is %d, and all initial pods vote, but votersMax is %d: set bootstrap.expect=%d" $expect $voters $voters) -}}
+{{- end -}}
+{{- if and $voters (gt $replicas $voters) -}}
+{{- if and .Release.IsInstall .Values.bootstrap.enabled (lt $expect $voters) -}}
+{{- fail (printf "bootstrap.expect is %d and votersMax is %d, so whichever pods join first would vote: set bootstrap.expect=%d" $expect $voters $voters) -}}
+{{- end -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
+{{- /* A set that was scaled to 0 says nothing about the members. */ -}}
+{{- $running := int .spec.replicas -}}
+{{- $applied := dig "spec" "template" "metadata" "annotations" "config/voters-max" "0" . | int -}}
+{{- if and $running (gt $replicas $running) (or (ne $applied $voters) (lt $running $voters)) -}}
+{{- fail (printf "the wrong pods could become voters: first upgrade with votersMax=%d and replicaCount=%d, wait for the rollout, and then set replicaCount=%d" $voters (max $running $voters) $replicas) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}

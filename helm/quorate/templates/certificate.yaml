@@ -29,7 +29,7 @@ spec:
     {{- end }}
   # Every pod that there may be: a new number of replicas needs no new certificate.
   uris:
-    {{- range until 9 }}
+    {{- range until (include "quorate.podsPrepared" . | int) }}
     - quorate://{{ $.Release.Namespace }}.{{ $name }}/node/{{ $name }}-{{ . }}
     {{- end }}
 {{- end }}

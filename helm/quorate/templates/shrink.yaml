@@ -9,6 +9,7 @@
 {{- end }}
 {{- if and .Release.IsUpgrade $runs }}
 # Members leave before their pods do: afterwards, they would count as failed nodes.
+{{- /* `--timeout` limits each request. Only the deadline limits the wait for replicas to move. */}}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -20,7 +21,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 2
-  activeDeadlineSeconds: 240
+  activeDeadlineSeconds: {{ dig "deadlineSeconds" 240 .Values.scaleDown | int64 }}
   template:
     metadata:
       labels:

@@ -33,8 +33,8 @@ fn groups() -> Value {
     json!({ "kind": "APIGroupList", "groups": groups.collect::<Vec<_>>() })
 }
 
-/// Answers a request as a Kubernetes cluster does in which the set of this name has so many pods.
-fn answer(mut stream: TcpStream, set: &str, replicas: u32) -> io::Result<()> {
+/// Answers a request as a Kubernetes cluster does in which the set of this name has this `spec`.
+fn answer(mut stream: TcpStream, set: &str, spec: &Value) -> io::Result<()> {
     let mut request = String::new();
     let mut lines = BufReader::new(&stream);
     while lines.read_line(&mut request)? > 2 {}
@@ -49,7 +49,6 @@ fn answer(mut stream: TcpStream, set: &str, replicas: u32) -> io::Result<()> {
         ("/api", _) => (200, json!({ "kind": "APIVersions", "versions": ["v1"] })),
         ("/apis", _) => (200, groups()),
         (path, _) if path.strip_prefix("/apis/apps/v1/namespaces/default/statefulsets/") == Some(set) => {
-            let spec = json!({ "replicas": replicas });
             (200, json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "spec": spec }))
         }
         _ => (404, json!({ "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404 })),
@@ -61,6 +60,11 @@ fn answer(mut stream: TcpStream, set: &str, replicas: u32) -> io::Result<()> {
 
 /// What an upgrade installs and runs where the set of the release has this name and so many pods.
 pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
+    try_upgrade(release, set, &json!({ "replicas": replicas })).expect("objects")
+}
+
+/// The same for a set with this `spec`, or what Helm says against it.
+pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Object>, String> {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     let is_done = AtomicBool::new(false);
@@ -68,7 +72,7 @@ pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
         scope.spawn(|| {
             for stream in listener.incoming().take_while(|_| !is_done.load(Ordering::SeqCst)) {
                 // Helm opens more connections than it uses.
-                scope.spawn(move || stream.and_then(|stream| answer(stream, set, replicas)).ok());
+                scope.spawn(move || stream.and_then(|stream| answer(stream, set, spec)).ok());
             }
         });
         let text = release.clone().upgrade().asking(address).text();
@@ -76,7 +80,7 @@ pub fn upgrade(release: &Release, set: &str, replicas: u32) -> Vec<Object> {
         drop(TcpStream::connect(address).expect("the stand-in"));
         text
     });
-    Object::read_all(&text.expect("objects")).expect("objects")
+    Object::read_all(&text?)
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod pages;
 mod promql;
 mod readme;
 mod refusals;
+mod scaling;
 
 use std::path::PathBuf;
 

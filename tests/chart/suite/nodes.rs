@@ -36,6 +36,7 @@ fn only_settings_changes_restart_the_nodes() {
         "persistence.size=20Gi",
         "commonLabels.team=a",
         "scaleDown.hook=never",
+        "scaleDown.deadlineSeconds=600",
     ];
     for value in quiet {
         assert_eq!(template(&release.clone().set(&[value])), before, "{value} restarts every node");
@@ -190,7 +191,7 @@ fn chart_covers_every_server_setting() {
     let schema: Value = serde_json::from_str(&schema).expect("JSON");
     let free = schema["properties"]["config"]["properties"].as_object().expect("settings");
     /// The chart sets them itself, from other values.
-    const OWN: [&str; 19] = [
+    const OWN: [&str; 21] = [
         "name",
         "pod-uid",
         "data-dir",
@@ -204,6 +205,8 @@ fn chart_covers_every_server_setting() {
         "peer-fallback-host",
         "bootstrap",
         "join",
+        "zone",
+        "voters-max",
         "tls-cert",
         "tls-key",
         "tls-client-ca",

@@ -16,7 +16,7 @@ fn documented_kubernetes_commands_match_the_chart() {
     let page = fs::read_to_string(root().join("docs/kubernetes.md")).expect("the page");
     let commands = commands(&page);
     assert!(commands.len() > 20, "the commands are found: {commands:?}");
-    let release = Release::new("quorate").upgrade();
+    let mut release = Release::new("quorate").upgrade();
     let outside = release
         .clone()
         .set(&["external.type=LoadBalancer", "external.host=$(POD_NAME).x", "replicaCount=5"])
@@ -31,6 +31,10 @@ fn documented_kubernetes_commands_match_the_chart() {
             let values: Vec<String> = words.windows(2).filter_map(after).collect();
             let values: Vec<&str> = values.iter().map(String::as_str).collect();
             release.clone().set(&values).text().unwrap_or_else(|error| panic!("{line}: {error}"));
+            // Later commands reuse it.
+            if values == ["votersMax=3"] {
+                release = release.set(&values);
+            }
         }
         for word in words.iter().filter(|word| word.contains("quorate")) {
             let is_label = word.split_once('=').is_some_and(|(key, value)| {

@@ -3,10 +3,24 @@
 use chart::Release;
 
 /// A value as `--set` takes it, and words that the message must have.
-const WRONG: [(&str, &[&str]); 45] = [
+const WRONG: [(&str, &[&str]); 59] = [
     ("replicas=5", &["replicas", "not allowed"]),
-    ("replicaCount=2", &["/replicaCount", "1, 3, 5, 7, 9"]),
-    ("replicaCount=three", &["/replicaCount", "1, 3, 5, 7, 9"]),
+    ("replicaCount=2", &["replicaCount is 2", "1, 3, 5, 7, 9"]),
+    ("replicaCount=6", &["replicaCount is 6", "votersMax=3"]),
+    ("replicaCount=11", &["replicaCount is 11", "votersMax=3"]),
+    ("replicaCount=three", &["/replicaCount", "got string, want integer"]),
+    ("votersMax=3,replicaCount=0", &["/replicaCount", "minimum"]),
+    ("votersMax=3,replicaCount=2", &["replicaCount is 2", "any number from 3"]),
+    ("votersMax=4", &["/votersMax", "0, 3, 5"]),
+    ("votersMax=3,replicaCount=5,bootstrap.expect=5", &["votersMax is 3", "set bootstrap.expect=3"]),
+    ("votersMax=5,replicaCount=6", &["whichever pods join first", "set bootstrap.expect=5"]),
+    ("votersMax=3,replicaCount=11,external.type=NodePort", &["at most 10 pods", "service.type=NodePort"]),
+    ("zones.podLabel=zone,zones.byOrdinal={a,b,c}", &["are both set"]),
+    ("zones.podLabel=a b", &["/zones/podLabel"]),
+    ("zones.byOrdinal={a b}", &["/zones/byOrdinal/0"]),
+    ("config.replicas=4", &["/config/replicas", "3, 5"]),
+    ("config.voters-max=3", &["/config", "'voters-max' not allowed"]),
+    ("scaleDown.deadlineSeconds=0", &["/scaleDown/deadlineSeconds", "minimum"]),
     ("replicaCount=1", &["bootstrap.expect is 3", "set bootstrap.expect=1"]),
     ("bootstrap.expect=5", &["replicaCount is 3", "set bootstrap.expect=3"]),
     ("bootstrap.expect=1", &["would form another cluster", "Set bootstrap.expect=3"]),

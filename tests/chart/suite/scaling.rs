@@ -1,0 +1,125 @@
+//! Clusters with more pods than voters: their size, their zones and the wait for moves.
+
+use chart::{Object, Pod, Release, find, only};
+use serde_json::{Value, json};
+
+use crate::access::example;
+use crate::lookup::try_upgrade;
+use crate::nodes::{settings, template};
+use crate::object_rules;
+
+fn elastic(pods: u32) -> Release {
+    Release::new("rel").set(&["votersMax=3", &format!("replicaCount={pods}")])
+}
+
+/// The settings in the file that this pod reads.
+fn settings_of(objects: &[Object], index: u32) -> toml::Table {
+    let pod = Pod::of(only(objects, "StatefulSet"), index);
+    let path = pod.arguments()[2].replace("$(POD_NAME)", &pod.variables("")["POD_NAME"]);
+    pod.files(objects)[&path].parse().expect("TOML")
+}
+
+/// An older image exits when its file has a setting that it does not know.
+#[test]
+fn shard_settings_reach_the_nodes_only_when_they_are_set() {
+    let plain = Release::new("rel").text().expect("objects");
+    for word in ["voters-max", "zone =", "QUORATE_ZONE", "replace-after", "shards-per-node", "catalogue"] {
+        assert!(!plain.contains(word), "{word}");
+    }
+    let config = "config.replicas=5,config.replace-after=1h,config.shards-per-node=2";
+    let settings = settings(&elastic(3).set(&[config, "config.catalogue-max-age=0"]).objects());
+    let keys = ["voters-max", "replicas", "replace-after", "shards-per-node", "catalogue-max-age"];
+    assert_eq!(keys.map(|key| settings[key].as_str()), ["3", "5", "1h", "2", "0"].map(Some));
+}
+
+#[test]
+fn any_number_of_pods_from_three_has_peer_services_and_restarts_nothing() {
+    let values = ["networkPolicy.enabled=true", "zones.byOrdinal={a,b,c}"];
+    let three = elastic(3).set(&values).objects();
+    for pods in [4, 6, 12, 65] {
+        let objects = elastic(pods).set(&values).objects();
+        let nodes = only(&objects, "StatefulSet");
+        assert_eq!(nodes.number("/spec/replicas"), i64::from(pods));
+        assert_eq!(nodes.at("/spec/template"), only(&three, "StatefulSet").at("/spec/template"));
+        assert_eq!(only(&objects, "NetworkPolicy"), only(&three, "NetworkPolicy"));
+        for pod in (0..pods).map(|index| format!("rel-quorate-{index}")) {
+            let service = find(&objects, "Service", &format!("{pod}-peer"));
+            assert_eq!(service.texts("/spec/selector")["statefulset.kubernetes.io/pod-name"], pod);
+        }
+        assert!(settings_of(&objects, pods - 1).contains_key("zone"));
+    }
+    let longest = format!("fullnameOverride={}", "a".repeat(46));
+    assert_eq!(object_rules::errors(&elastic(101).set(&[&longest]).objects()), Vec::<String>::new());
+}
+
+#[test]
+fn the_certificate_grows_in_steps_of_64_pods() {
+    let names = |values: &str| {
+        only(&example("cert-manager").set(&[values]).objects(), "Certificate").list("/spec/uris").to_vec()
+    };
+    let first = |pods: u32| -> Vec<Value> {
+        (0..pods).map(|pod| format!("quorate://default.rel-quorate/node/rel-quorate-{pod}").into()).collect()
+    };
+    assert_eq!(names("replicaCount=3"), first(9), "existing certificates are not issued again");
+    assert_eq!(names("votersMax=3,replicaCount=3"), first(64));
+    assert_eq!(names("votersMax=3,replicaCount=64"), first(64));
+    assert_eq!(names("votersMax=3,replicaCount=65"), first(128));
+}
+
+#[test]
+fn the_tenth_pod_advertises_its_node_port() {
+    let objects = elastic(10).set(&["external.type=NodePort"]).objects();
+    let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
+    let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");
+    assert_eq!(variables["QUORATE_ADVERTISE_CLIENT_ADDR"], format!("10.0.0.2:{port}"));
+}
+
+#[test]
+fn zones_repeat_over_the_ordinals() {
+    let release = elastic(12).set(&["zones.byOrdinal={a,b,c}"]);
+    let (objects, common) = (release.objects(), settings(&elastic(12).objects()));
+    for (pod, zone) in [(0, "a"), (1, "b"), (2, "c"), (3, "a"), (11, "c")] {
+        let mut own = settings_of(&objects, pod);
+        assert_eq!(own.remove("zone"), Some(zone.into()));
+        assert_eq!(own, common);
+    }
+    let changed = elastic(12).set(&["zones.byOrdinal={a,c,b}"]);
+    assert_ne!(template(&changed), template(&release), "nodes read their zone when they start");
+}
+
+#[test]
+fn the_zone_can_come_from_a_pod_label() {
+    let template = Object(template(&example("elastic")));
+    let variables = template.list("/spec/containers/0/env");
+    let zone = variables.iter().find(|variable| variable["name"] == "QUORATE_ZONE").expect("a zone");
+    assert_eq!(zone["valueFrom"]["fieldRef"]["fieldPath"], "metadata.labels['topology.kubernetes.io/zone']");
+}
+
+#[test]
+fn the_scale_down_hook_can_wait_for_moves() {
+    let objects = example("elastic").upgrade().set(&["scaleDown.hook=always"]).objects();
+    assert_eq!(only(&objects, "Job").number("/spec/activeDeadlineSeconds"), 3600);
+}
+
+/// New pods start before the others restart, and join in any order.
+#[test]
+fn scaling_up_is_refused_if_a_later_pod_could_become_a_voter() {
+    let upgrade = |from: &str, to: &str| {
+        let objects = Release::new("rel").set(&[from]).objects();
+        let spec = only(&objects, "StatefulSet").at("/spec");
+        try_upgrade(&Release::new("rel").set(&[to]), "rel-quorate", spec).map(drop)
+    };
+    let said = upgrade("replicaCount=3", "votersMax=3,replicaCount=6").expect_err("the leader has no limit");
+    assert!(said.contains("first upgrade with votersMax=3 and replicaCount=3"), "{said}");
+    let said = upgrade("votersMax=5", "votersMax=5,replicaCount=8").expect_err("five pods for two places");
+    assert!(said.contains("first upgrade with votersMax=5 and replicaCount=5"), "{said}");
+    for (from, to) in [
+        ("replicaCount=7", "votersMax=5,replicaCount=7"),
+        ("replicaCount=3", "votersMax=5,replicaCount=5"),
+        ("votersMax=3", "votersMax=3,replicaCount=6"),
+        ("votersMax=3,replicaCount=6", "votersMax=3,replicaCount=4"),
+    ] {
+        assert_eq!(upgrade(from, to), Ok(()), "from {from} to {to}");
+    }
+    try_upgrade(&elastic(6), "rel-quorate", &json!({ "replicas": 0 })).expect("a stopped cluster starts");
+}
