@@ -17,7 +17,7 @@ lint() {
 }
 
 scenarios() {
-    local cluster=()
+    local cluster=() selected
     if [[ -n ${QUORATE_TEST_KUBECONFIG:-} ]]; then
         : "${QUORATE_TEST_LOAD_IMAGE:?set it to a command such as: kind load image-archive}"
         QUORATE_TEST_KUBECONFIG=$(realpath -e "$QUORATE_TEST_KUBECONFIG")
@@ -34,8 +34,10 @@ scenarios() {
     QUORATE_BIN=$(realpath -e "$(command -v "$QUORATE_BIN" || echo "$QUORATE_BIN")")
     export QUORATE_BIN
     "$root/client/python/check.sh" venv
-    "$here/prepare.sh"
     cd "$here"
+    # Only one scenario needs the first release, which takes minutes to build.
+    selected=$("$bin/python" -m pytest --collect-only "$@" --verbosity -1) || { echo "$selected" >&2 && exit 1; }
+    if [[ $selected == *test_upgrade.py* ]]; then ./prepare.sh; else ./prepare.sh --without-old; fi
     # A broken chart can make every scenario wait for its deadline.
     exec "${cluster[@]}" "$bin/python" -m pytest --verbose --maxfail 3 "$@"
 }

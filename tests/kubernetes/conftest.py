@@ -1,14 +1,11 @@
-import os
-import shlex
 import signal
-import subprocess
 from collections.abc import Generator, Iterator
 
 import pytest
 
 pytest.register_assert_rewrite("harness")
 
-from harness.common import FIGURES, WORK  # noqa: E402
+from harness.common import FIGURES, load_image  # noqa: E402
 from harness.namespace import Namespace, new_namespace, remove_namespaces  # noqa: E402
 from harness.release import Release  # noqa: E402
 
@@ -21,9 +18,8 @@ def pytest_configure() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def cluster() -> Iterator[None]:
-    load = shlex.split(os.environ["QUORATE_TEST_LOAD_IMAGE"])
-    for image in ("tools", "old", "new"):
-        subprocess.run([*load, WORK / image / "image.tar"], check=True)
+    load_image("tools")
+    load_image("new")
     yield
     remove_namespaces()
 

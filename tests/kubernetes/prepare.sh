@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Puts the programs and images of the test in target/kubernetes.
+# prepare.sh [--without-old]: puts the programs and images of the test in target/kubernetes.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -67,5 +67,5 @@ flock 9
 cached conda "${conda[*]}" conda_packages
 cached debian "${debian[*]}" debian_packages
 cached tools "${conda[*]} ${debian[*]} $(cksum <"$here/tools_image.py")" tools_image
-cached old $released old_image
+if [[ ${1:-} != --without-old ]]; then cached old $released old_image; fi
 cached new "$(cat "$QUORATE_BIN" "$root"/helm/image/{*.py,*.json,Dockerfile} | sha256sum)" new_image

@@ -88,7 +88,7 @@ def test_scaling_to_five_and_back(space, release):
     with under_load(space, "3 to 5 to 3, twice") as load:
         # The second time, the new pods find the volumes of removed members.
         for count in (5, 3, 5, 3):
-            space.run(documented(f"replicaCount={count}", GUIDE))
+            space.run(documented(f"--reuse-values --set replicaCount={count}", GUIDE))
             release.settle(count)
             load.flow()
     assert release.containers() == before

@@ -3,7 +3,7 @@
 import shlex
 from contextlib import contextmanager
 
-from harness.common import WORK, until
+from harness.common import WORK, load_image, until
 from harness.load import under_load
 from harness.pods import start_client
 
@@ -36,6 +36,7 @@ def test_an_upgrade_is_rolled_back_then_repeated_and_finalized(space, release):
     def active_version():
         return min(row["active"] for row in release.rows("cluster version"))
 
+    load_image("old")
     release.install("--set image.tag=old,minReadySeconds=1", chart=shlex.quote(str(WORK / "old/chart")))
     start_client(space)
     first = active_version()

@@ -1,6 +1,9 @@
-"""Paths, deadlines and timings."""
+"""Paths, images, deadlines and timings."""
 
+import os
 import re
+import shlex
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,6 +24,12 @@ FIGURES: list[str] = []
 
 class CommandError(Exception):
     """A command exited with an error."""
+
+
+def load_image(name: str) -> None:
+    """Loads an image that prepare.sh has built into the cluster."""
+    load = shlex.split(os.environ["QUORATE_TEST_LOAD_IMAGE"])
+    subprocess.run([*load, WORK / name / "image.tar"], check=True)
 
 
 def until(what: str, look: Callable[[], T | None]) -> T:

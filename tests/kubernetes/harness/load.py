@@ -18,8 +18,8 @@ IN_POD = "kubectl exec --stdin client --container client -- quorate"
 
 
 class Load:
-    def __init__(self, queue: str, producer: Popen[str], consumer: Popen[str]) -> None:
-        self.queue, self.producer, self.consumer = queue, producer, consumer
+    def __init__(self, queue: str, producer: Popen[str], consumer: Popen[str], rate: int) -> None:
+        self.queue, self.producer, self.consumer, self.rate = queue, producer, consumer, rate
         self.sent = 0
         # Positions and numbers: a redelivery repeats both, a message stored twice only the number.
         self.received: list[tuple[int, int]] = []
@@ -34,7 +34,7 @@ class Load:
     def _produce(self) -> None:
         assert self.producer.stdin
         with suppress(BrokenPipeError), self.producer.stdin as lines:
-            while not self.stopping.wait(1 / PER_SECOND):
+            while not self.stopping.wait(1 / self.rate):
                 print(self.sent, file=lines, flush=True)
                 self.sent += 1
 
@@ -88,14 +88,21 @@ class Load:
 
 @contextmanager
 def under_load(
-    space: Namespace, what: str, *, graceful: bool = True, program: str = IN_POD, connection: str = ""
+    space: Namespace,
+    what: str,
+    *,
+    graceful: bool = True,
+    program: str = IN_POD,
+    connection: str = "",
+    namespace: str = "default",
+    rate: int = PER_SECOND,
 ) -> Iterator[Load]:
     """Every message must be stored once and arrive in order; if `graceful`, without errors or redelivery."""
     queue = f"load-{secrets.token_hex(4)}"
     connection = connection or f"--endpoint http://quorate.{space.name}.svc.cluster.local:7400"
 
     def command(arguments: str) -> str:
-        return f"{program} {arguments} {connection} --timeout {PATIENCE}s"
+        return f"{program} {arguments} {connection} --namespace {namespace} --timeout {PATIENCE}s"
 
     def is_acknowledged() -> bool:
         stat = json.loads(space.run(command(f"stat {queue} --output json")))
@@ -106,7 +113,7 @@ def under_load(
         space.start(command(f"publish {queue} --file -") + " > /dev/null") as producer,
         space.start(command(f"receive {queue} --follow")) as consumer,
     ):
-        load = Load(queue, producer, consumer)
+        load = Load(queue, producer, consumer, rate)
         load.flow()
         yield load
         load.finish()

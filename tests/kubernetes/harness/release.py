@@ -23,17 +23,19 @@ class Release:
     def quorate(self, arguments: str) -> str:
         return self.space.run(f"kubectl exec quorate-0 -- quorate {arguments}")
 
-    def fill(self, queue: str, lines: str) -> None:
-        self.quorate(f"queue create {queue}")
+    def fill(self, queue: str, lines: str, namespace: str = "default") -> None:
+        target = f"{queue} --namespace {namespace}"
+        self.quorate(f"queue create {target}")
         # `kubectl exec` can lose an input that ends at once.
         with self.space.forward("service/quorate", 7400) as port:
-            self.space.run(f"quorate publish {queue} --file - --endpoint http://127.0.0.1:{port}", lines)
+            self.space.run(f"quorate publish {target} --file - --endpoint http://127.0.0.1:{port}", lines)
 
     def rows(self, arguments: str) -> list[Any]:
         return [json.loads(line) for line in self.quorate(f"{arguments} --output json").splitlines()]
 
     def members(self) -> dict[str, Any]:
-        return {member["name"]: member for member in self.rows("cluster status")}
+        """Those of shard 0."""
+        return {member["name"]: member for member in self.rows("cluster status") if member["shard"] == 0}
 
     def member(self, role: str) -> str:
         names = until(f"a {role}", lambda: [n for n, one in self.members().items() if one["role"] == role])
@@ -46,11 +48,12 @@ class Release:
         """A field of each node's container status. The id changes with every restart."""
         return [pod["status"]["containerStatuses"][0][field] for pod in self.pods()]
 
-    def settle(self, count: int = 3) -> None:
+    def settle(self, count: int = 3, voters: int | None = None) -> None:
         """Waits until the rollout is over, with exactly this many ready pods and reachable voters."""
+        voters = voters or count
         self.space.run(f"kubectl rollout status statefulset quorate --timeout {PATIENCE}s")
         until(f"{count} ready pods", lambda: list(map(is_ready, self.pods())) == [True] * count)
-        until(f"{count} voters", lambda: list(map(is_voting, self.members().values())) == [True] * count)
+        until(f"{voters} voters", lambda: list(map(is_voting, self.members().values())) == [True] * voters)
 
 
 def is_ready(pod: Any) -> bool:
