@@ -16,7 +16,8 @@ use tonic::{Request, Status};
 use crate::connect::{Address, Channel, MESSAGE_BYTES_MAX};
 use crate::credentials::{Credentials, Given};
 use crate::error::{Error, Reason};
-use crate::router::{Failed, Router};
+use crate::router::{ATTEMPT_FIRST, ATTEMPT_MAX, Failed};
+use crate::routes::{Router, Target};
 
 /// See the module. The type of a request says which method it is for.
 #[derive(Clone)]
@@ -32,6 +33,21 @@ impl Caller {
         self.namespace.to_string()
     }
 
+    /// A caller for another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        let namespace: Arc<str> = namespace.into();
+        Self {
+            router: Arc::new(self.router.to(Target::Namespace(namespace.clone()))),
+            namespace,
+            timeout: self.timeout,
+        }
+    }
+
+    /// A caller for a shard as a whole. Shard 0 has the users, namespaces and members.
+    pub(crate) fn at_shard(&self, id: u32) -> Self {
+        Self { router: Arc::new(self.router.to(Target::Shard(id))), ..self.clone() }
+    }
+
     /// When a call that begins now is over at the latest.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + self.timeout
@@ -42,6 +58,12 @@ impl Caller {
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self.at_leader(self.deadline(), Call::of(&request)).await.map_err(Failed::of_change)?;
         decode(answer).map_err(Error::unknown)
+    }
+
+    /// [`Caller::change`] for a request that takes the server seconds.
+    pub(crate) async fn change_slowly<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+        let answer = self.with_patience(self.deadline(), ATTEMPT_MAX, Call::of(&request)).await;
+        decode(answer.map_err(Failed::of_change)?).map_err(Error::unknown)
     }
 
     /// [`Caller::change`] for a request that registers `credentials`. If the answer is lost, they are tried:
@@ -90,7 +112,18 @@ impl Caller {
 
     // Boxed here and below: a call is compiled once, and does not make every future that awaits one long.
     fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
-        Box::pin(async move { Ok(self.router.call(deadline, |channel| call.send(channel)).await?.value) })
+        self.with_patience(deadline, ATTEMPT_FIRST, call)
+    }
+
+    fn with_patience(
+        &self,
+        deadline: Instant,
+        patience: Duration,
+        call: Call,
+    ) -> BoxFuture<'_, Result<Bytes, Failed>> {
+        Box::pin(async move {
+            Ok(self.router.call_linked(deadline, patience, |channel, _| call.send(channel)).await?.value)
+        })
     }
 
     fn at_any(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {

@@ -22,7 +22,8 @@ use crate::namespaces::Namespaces;
 use crate::queue::Queue;
 use crate::queues::Queues;
 use crate::random::{Random, SystemRandom};
-use crate::router::Router;
+use crate::router::ShardRouter;
+use crate::routes::{Router, Target};
 use crate::schedules::Schedules;
 use crate::subscriptions::Subscriptions;
 use crate::tls::Tls;
@@ -126,7 +127,7 @@ impl Client {
     /// ```
     #[must_use]
     pub fn in_namespace(&self, namespace: impl Into<String>) -> Self {
-        let calls = Caller { namespace: namespace.into().into(), ..self.core.calls.clone() };
+        let calls = self.core.calls.in_namespace(&namespace.into());
         // Transactions have a session, and that is of a namespace.
         Self { core: Core { calls, session: Arc::default(), tracer: Arc::clone(&self.core.tracer) } }
     }
@@ -373,16 +374,10 @@ impl ClientBuilder {
             Some(tls) => tls.over(self.connector)?,
             None => self.connector,
         };
-        let calls = Caller {
-            router: Arc::new(Router::new(
-                addresses,
-                connector,
-                Credentials::new(self.credentials)?,
-                self.random,
-            )),
-            namespace: self.namespace.into(),
-            timeout: self.timeout,
-        };
+        let first = ShardRouter::new(addresses, connector, Credentials::new(self.credentials)?, self.random);
+        let namespace: Arc<str> = self.namespace.into();
+        let router = Arc::new(Router::new(first, Target::Namespace(namespace.clone())));
+        let calls = Caller { router, namespace, timeout: self.timeout };
         Ok(Client { core: Core { calls, session: Arc::default(), tracer: self.tracer } })
     }
 }

@@ -3,7 +3,7 @@
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 
-use crate::answers::{Act, Diagnosis, Member, Members, ReplicaStatus, Survivor, Versions};
+use crate::answers::{Act, Diagnosis, Layout, Member, Members, ReplicaStatus, Survivor, Versions};
 use crate::backup::Backup;
 use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
@@ -28,7 +28,64 @@ pub struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls }
+        Self { calls: calls.at_shard(0) }
+    }
+
+    /// Returns a handle whose [`members`](Self::members), [`transfer_leader`](Self::transfer_leader),
+    /// [`survivors`](Self::survivors), [`recover`](Self::recover), [`compact`](Self::compact),
+    /// [`scrub`](Self::scrub) and [`audit`](Self::audit) concern this shard instead of shard 0.
+    #[must_use]
+    pub fn shard(&self, id: u32) -> Self {
+        Self { calls: self.calls.at_shard(id) }
+    }
+
+    /// Returns the nodes and shards, the moves under way and the planned ones.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout; [`Error::Protocol`] from a
+    /// server without shards.
+    pub async fn layout(&self) -> Result<Layout, Error> {
+        Ok(Layout::from_wire(self.calls.read_anywhere(v1::ShardsRequest {}).await?))
+    }
+
+    /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the progress.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_SHARD`, `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or
+    /// `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    pub async fn move_shard(&self, shard: u32, from: &str, to: &str) -> Result<(), Error> {
+        let request = v1::MoveShardRequest { shard, from: from.to_owned(), to: to.to_owned() };
+        self.calls.at_shard(0).change(request).await.map(drop)
+    }
+
+    /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving nodes are replaced either way.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
+    pub async fn set_balancing_paused(&self, paused: bool) -> Result<(), Error> {
+        self.calls.at_shard(0).read(v1::SetBalancingRequest { paused }).await.map(drop)
+    }
+
+    /// Starts or stops moving all replicas of data shards off a node. [`remove`](Self::remove) starts that too.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`].
+    pub async fn set_leaving(&self, name: &str, leaving: bool) -> Result<(), Error> {
+        self.calls.at_shard(0).read(v1::SetLeavingRequest { name: name.to_owned(), leaving }).await.map(drop)
+    }
+
+    /// Has the named node found a data shard again after the permanent loss of all its replicas. The shard
+    /// starts from a backup that was restored on that node, or else empty.
+    ///
+    /// # Errors
+    /// Same as [`move_shard`](Self::move_shard); `MEMBER_UNFIT` also while a replica is reachable.
+    pub async fn refound_shard(&self, shard: u32, name: &str) -> Result<(), Error> {
+        self.calls
+            .at_shard(0)
+            .change_slowly(v1::RefoundShardRequest { shard, name: name.to_owned() })
+            .await
+            .map(drop)
     }
 
     /// Returns the members and the leader, as seen by one node.
@@ -96,7 +153,8 @@ impl Cluster {
     }
 
     /// Permanently removes a member. Its data becomes unusable and its id is never reused. A node with the
-    /// same name and an empty data directory may join later.
+    /// same name and an empty data directory may join later. A node with replicas of data shards is removed
+    /// when they have moved: repeat the call after [`Error::OutOfTime`].
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, or `QUORUM_AT_RISK` if too few other members are
@@ -104,7 +162,7 @@ impl Cluster {
     /// an earlier attempt of this call may have removed the member.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
         let request = v1::RemoveMemberRequest { name: name.to_owned() };
-        self.calls.change(request).await.map(drop)
+        self.calls.at_shard(0).change(request).await.map(drop)
     }
 
     /// Lists each member's reachability and log position, to choose one for [`recover`](Self::recover).
@@ -142,7 +200,7 @@ impl Cluster {
         let begin = |channel| async move {
             ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).backup(request).await
         };
-        let led = Box::pin(self.calls.router.call(self.calls.deadline(), begin)).await;
+        let led = Box::pin(self.calls.at_shard(0).router.call(self.calls.deadline(), begin)).await;
         Ok(Backup::new(led.map_err(|failed| failed.error)?.value.into_inner(), self.calls.timeout))
     }
 
@@ -232,6 +290,6 @@ impl Cluster {
     /// unreachable; [`Error::NoLeader`]; [`Error::Unknown`], which is safe to retry.
     pub async fn raise_version(&self, to: Option<u32>) -> Result<u32, Error> {
         let request = v1::RaiseVersionRequest { to: to.unwrap_or(0) };
-        Ok(self.calls.change(request).await?.active)
+        Ok(self.calls.at_shard(0).change(request).await?.active)
     }
 }

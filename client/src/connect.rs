@@ -29,11 +29,13 @@ pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Headers>
 pub(crate) struct Headers {
     pub(crate) credentials: Credentials,
     pub(crate) redirects: Redirects,
+    pub(crate) shard: u32,
 }
 
 impl Interceptor for Headers {
     fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
         self.redirects.add_headers(request.metadata_mut());
+        request.metadata_mut().insert(quorate_proto::SHARD_HEADER, self.shard.into());
         self.credentials.call(request)
     }
 }

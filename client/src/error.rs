@@ -463,6 +463,14 @@ reasons! {
     VersionNotRead = "VERSION_NOT_READ",
     /// The member is unreachable or not eligible for the operation.
     MemberUnfit = "MEMBER_UNFIT",
+    /// The namespace is in another shard. This client follows that by itself.
+    WrongShard = "WRONG_SHARD",
+    /// The request names no shard, and needs one. This client always names one.
+    ClientTooOld = "CLIENT_TOO_OLD",
+    /// The shard does not exist.
+    UnknownShard = "UNKNOWN_SHARD",
+    /// A revocation is committed, but the shards in the detail `shards` have not confirmed it.
+    ShardsLagging = "SHARDS_LAGGING",
     /// The node is shutting down.
     ShuttingDown = "SHUTTING_DOWN",
     /// An internal server error; see the node's log.

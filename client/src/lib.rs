@@ -88,6 +88,7 @@ mod reader;
 mod redirects;
 mod request;
 mod router;
+mod routes;
 mod schedules;
 mod select;
 mod session;
@@ -103,9 +104,10 @@ mod users;
 mod worker;
 
 pub use answers::{
-    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Member, MemberVersions,
-    Members, MessageEvent, MessageFailure, MessageState, Obstacle, Peeked, PeekedMessage, ProducerSession,
-    QueueCheck, QueueInfo, QueueStat, ReplicaStatus, Role, SubscriptionInfo, Survivor, Unparked, Versions,
+    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, Layout, Member,
+    MemberVersions, Members, MessageEvent, MessageFailure, MessageState, NodeInfo, Obstacle, Peeked,
+    PeekedMessage, PlannedMove, ProducerSession, QueueCheck, QueueInfo, QueueStat, ReplicaStatus, Role,
+    ShardInfo, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
@@ -123,7 +125,7 @@ pub use kv::{Kv, KvEntry, Snapshot};
 pub use message::{Message, Meta};
 pub use message_status::{Finish, MessageStatus};
 pub use moving::Moving;
-pub use namespaces::{KeyUsage, Namespace, Namespaces, Occupation, Quotas};
+pub use namespaces::{KeyUsage, Namespace, NamespaceDetails, Namespaces, Occupation, Quotas};
 pub use producer::{Pending, Producer, ProducerBuilder, Receipt};
 pub use queue::{Queue, RawQueue};
 pub use queues::{Peek, Queues, Which};

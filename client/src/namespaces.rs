@@ -78,6 +78,20 @@ pub struct KeyUsage {
     pub idempotency_keys_max: u64,
 }
 
+/// A namespace with its shard. See [`Namespaces::list_details`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NamespaceDetails {
+    /// Its quotas and usage.
+    pub namespace: Namespace,
+    /// Its keys.
+    pub keys: KeyUsage,
+    /// The shard that holds it.
+    pub shard: u32,
+    /// False if that shard did not respond, so that the usage is unknown.
+    pub available: bool,
+}
+
 /// A place among the connections of a namespace, until it is dropped. See [`Namespaces::occupy`].
 pub struct Occupation {
     stream: tonic::Streaming<v1::Occupied>,
@@ -109,7 +123,7 @@ pub struct Namespaces {
 
 impl Namespaces {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls }
+        Self { calls: calls.at_shard(0) }
     }
 
     /// Creates a namespace.
@@ -118,8 +132,44 @@ impl Namespaces {
     /// [`Error::Refused`] with reason `NAMESPACE_EXISTS`, `INVALID`, `PERMISSION_DENIED` or `LIMIT_REACHED`;
     /// [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn create(&self, name: &str, quotas: Quotas) -> Result<(), Error> {
-        let request = v1::CreateNamespaceRequest { name: name.to_owned(), quotas: Some(to_wire(quotas)) };
+        let request = v1::CreateNamespaceRequest {
+            name: name.to_owned(),
+            quotas: Some(to_wire(quotas)),
+            partitions: 0,
+        };
         self.calls.change(request).await.map(drop)
+    }
+
+    /// Creates a namespace outside shard 0, and returns its shard. The cluster may form a new shard for it,
+    /// which takes about two seconds. `partitions` must be 1. Needs format version 6.
+    ///
+    /// # Errors
+    /// Same as [`Namespaces::create`].
+    pub async fn create_partitioned(
+        &self,
+        name: &str,
+        quotas: Quotas,
+        partitions: u32,
+    ) -> Result<u32, Error> {
+        if partitions == 0 {
+            return Err(Error::Config("partitions: must be at least 1".into()));
+        }
+        // An older server would ignore the count, and create the namespace in shard 0.
+        if self.calls.read(v1::VersionRequest {}).await?.members.iter().any(|member| member.writes < 6) {
+            return Err(Error::Protocol("data shards need format version 6; upgrade all nodes first".into()));
+        }
+        let request =
+            v1::CreateNamespaceRequest { name: name.to_owned(), quotas: Some(to_wire(quotas)), partitions };
+        Ok(self.calls.change_slowly(request).await?.shard)
+    }
+
+    /// Returns the shards that hold a namespace, one for each partition. An unknown name is in shard 0.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if no endpoint responds within the client's timeout.
+    pub async fn locate(&self, name: &str) -> Result<Vec<u32>, Error> {
+        let found = self.calls.read_anywhere(v1::LocateRequest { namespace: name.to_owned() }).await?;
+        Ok(found.shards.into_iter().map(|location| location.shard).collect())
     }
 
     /// Replaces a namespace's quotas if its revision equals `revision`; `None` skips the check. Returns the
@@ -139,14 +189,7 @@ impl Namespaces {
     /// # Errors
     /// Same as [`Namespaces::show`].
     pub async fn key_usage(&self, name: &str) -> Result<KeyUsage, Error> {
-        let v1::Namespace { keys, idempotency_keys, quotas, .. } = self.wire(name).await?;
-        let quotas = quotas.unwrap_or_default();
-        Ok(KeyUsage {
-            keys,
-            keys_max: quotas.keys(),
-            idempotency_keys,
-            idempotency_keys_max: quotas.idempotency_keys(),
-        })
+        Ok(self.details(name).await?.keys)
     }
 
     /// Sets the quotas on keys and on idempotency keys. `None` keeps one, and 0 restores its default.
@@ -179,7 +222,7 @@ impl Namespaces {
             let request = v1::OccupyRequest { namespace: name.to_owned() };
             async move { Ok(NamespacesClient::new(channel).occupy(request).await?.into_inner()) }
         };
-        let opened = self.calls.router.call(self.calls.deadline(), ask).await;
+        let opened = self.calls.in_namespace(name).router.call(self.calls.deadline(), ask).await;
         Ok(Occupation { stream: opened.map_err(|failed| failed.error)?.value })
     }
 
@@ -198,11 +241,23 @@ impl Namespaces {
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<Namespace>, Error> {
-        let mut found: Vec<Namespace> = Vec::new();
+        let mut found = Vec::new();
+        for one in self.list_details().await? {
+            found.push(if one.available { one.namespace } else { self.show(&one.namespace.name).await? });
+        }
+        Ok(found)
+    }
+
+    /// The same with each namespace's shard. It succeeds even if a shard does not respond.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`].
+    pub async fn list_details(&self) -> Result<Vec<NamespaceDetails>, Error> {
+        let mut found: Vec<NamespaceDetails> = Vec::new();
         loop {
-            let after = found.last().map(|one| one.name.clone()).unwrap_or_default();
+            let after = found.last().map(|one| one.namespace.name.clone()).unwrap_or_default();
             let page = self.calls.read(v1::ListNamespacesRequest { after, limit: 0 }).await?;
-            found.extend(page.namespaces.into_iter().map(namespace_in));
+            found.extend(page.namespaces.into_iter().map(details_in));
             if !page.more {
                 return Ok(found);
             }
@@ -217,8 +272,17 @@ impl Namespaces {
         self.wire(name).await.map(namespace_in)
     }
 
+    /// The same with its shard and its keys.
+    ///
+    /// # Errors
+    /// Same as [`Namespaces::show`].
+    pub async fn details(&self, name: &str) -> Result<NamespaceDetails, Error> {
+        self.wire(name).await.map(details_in)
+    }
+
     async fn wire(&self, name: &str) -> Result<v1::Namespace, Error> {
-        let shown = self.calls.read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
+        let shown =
+            self.calls.in_namespace(name).read(v1::ShowNamespaceRequest { name: name.to_owned() }).await?;
         Ok(shown.namespace.unwrap_or_default())
     }
 }
@@ -233,6 +297,22 @@ fn to_wire(quotas: Quotas) -> v1::Quotas {
         messages_per_second,
         connections,
         ..Default::default()
+    }
+}
+
+fn details_in(found: v1::Namespace) -> NamespaceDetails {
+    let quotas = found.quotas.unwrap_or_default();
+    let keys = KeyUsage {
+        keys: found.keys,
+        keys_max: quotas.keys(),
+        idempotency_keys: found.idempotency_keys,
+        idempotency_keys_max: quotas.idempotency_keys(),
+    };
+    NamespaceDetails {
+        shard: found.shard,
+        available: !found.unavailable,
+        keys,
+        namespace: namespace_in(found),
     }
 }
 

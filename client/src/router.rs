@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::backoff::Backoff;
 use crate::connect::{Address, Channel, Connector, Headers, channel};
 use crate::credentials::Credentials;
-use crate::error::{EndpointAnswer, Error};
+use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
 use crate::silence::ASK_DURING_ELECTION;
@@ -26,9 +26,9 @@ use crate::status::{Verdict, judge};
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
 /// call. Each time it happens the next attempt gets twice as long, since a cluster may just be slow.
-const ATTEMPT_FIRST: Duration = Duration::from_secs(1);
+pub(crate) const ATTEMPT_FIRST: Duration = Duration::from_secs(1);
 /// The longest attempt.
-const ATTEMPT_MAX: Duration = Duration::from_secs(8);
+pub(crate) const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 /// A call that any node may answer is made at the next one, too, after so long without an answer.
 const HEDGE: Duration = Duration::from_millis(250);
 /// How long a node may take to say who the members are.
@@ -40,8 +40,8 @@ const CHECKED_FOR: Duration = Duration::from_millis(1500);
 /// Redirects that are followed without a pause before the client assumes an election.
 const HOPS_MAX: u32 = 2;
 
-/// Routes calls to the leader. Shared by everything that one [`crate::Client`] hands out.
-pub(crate) struct Router {
+/// Routes calls to the leader of one shard.
+pub(crate) struct ShardRouter {
     connector: Arc<dyn Connector>,
     headers: Headers,
     random: Arc<dyn Random>,
@@ -66,7 +66,7 @@ struct Known {
 type Made = (Channel, Instant);
 
 /// Identifies a channel.
-pub(crate) type Link = (Address, Instant);
+pub(crate) type Link = (u32, Address, Instant);
 
 /// An answer of the leader.
 pub(crate) struct Led<T> {
@@ -78,6 +78,7 @@ pub(crate) struct Led<T> {
 /// A leader that answered, and on which channel: another host may have its address by now.
 #[derive(Clone)]
 pub(crate) struct Leader {
+    pub(crate) shard: u32,
     address: Address,
     channel_made: Instant,
     /// The real leader, if `address` only forwards to it.
@@ -94,7 +95,9 @@ impl Failed {
     /// The error of a call that changes something. That its last attempt did nothing says nothing of the
     /// others.
     pub(crate) fn of_change(self) -> Error {
-        if self.maybe_applied { self.error.unknown() } else { self.error }
+        // That error says by itself that the change is committed.
+        let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
+        if self.maybe_applied && !is_known { self.error.unknown() } else { self.error }
     }
 }
 
@@ -105,7 +108,7 @@ enum Heard {
     NoLeader,
 }
 
-impl Router {
+impl ShardRouter {
     pub(crate) fn new(
         addresses: Vec<Address>,
         connector: Arc<dyn Connector>,
@@ -121,14 +124,16 @@ impl Router {
             members_from: None,
             checked: None,
         };
-        let headers = Headers { credentials, redirects: Redirects::default() };
+        let headers = Headers { credentials, redirects: Redirects::default(), shard: 0 };
         Self { connector, headers, random, known: Mutex::new(known) }
     }
 
-    /// A router to the same cluster with other credentials.
-    pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
+    /// A router to a shard of the same cluster.
+    pub(crate) fn sibling(&self, shard: u32, credentials: Credentials) -> Self {
         let addresses = self.known.lock().addresses.clone();
-        Self::new(addresses, self.connector.clone(), credentials, self.random.clone())
+        let mut sibling = Self::new(addresses, self.connector.clone(), credentials, self.random.clone());
+        sibling.headers.shard = shard;
+        sibling
     }
 
     pub(crate) fn credentials(&self) -> &Credentials {
@@ -139,17 +144,14 @@ impl Router {
         &*self.random
     }
 
-    /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes.
-    pub(crate) async fn call<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<Led<T>, Failed>
-    where
-        F: Fn(Channel) -> Fut,
-        Fut: Future<Output = Result<T, Status>>,
-    {
-        self.call_linked(deadline, |channel, _| attempt(channel)).await
-    }
-
-    /// [`Router::call`] for attempts that keep a stream open on their channel.
-    pub(crate) async fn call_linked<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<Led<T>, Failed>
+    /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes. The first
+    /// attempt is given up after `patience`.
+    pub(crate) async fn call<T, F, Fut>(
+        &self,
+        deadline: Instant,
+        mut patience: Duration,
+        attempt: F,
+    ) -> Result<Led<T>, Failed>
     where
         F: Fn(Channel, Link) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -157,7 +159,7 @@ impl Router {
         let started = Instant::now();
         let mut backoff = Backoff::new();
         let (mut maybe_applied, mut hops, mut asked, mut busy) = (false, 0, 0, None);
-        let (mut patience, mut redirect) = (ATTEMPT_FIRST, None);
+        let (shard, mut redirect) = (self.headers.shard, None);
         loop {
             let (address, (channel, channel_made)) =
                 self.pick().map_err(|error| Failed { error, maybe_applied })?;
@@ -165,7 +167,7 @@ impl Router {
             if now >= deadline {
                 return Err(Failed { error: self.out_of_time(started, busy), maybe_applied });
             }
-            let link = (address.clone(), channel_made);
+            let link = (shard, address.clone(), channel_made);
             let result = timeout(patience.min(deadline - now), attempt(channel, link)).await;
             if result.is_err() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
@@ -178,7 +180,7 @@ impl Router {
             let verdict = match answer_of(result) {
                 Ok(value) => {
                     let behind = self.found(&address).await;
-                    return Ok(Led { value, leader: Leader { address, channel_made, behind } });
+                    return Ok(Led { value, leader: Leader { shard, address, channel_made, behind } });
                 }
                 Err(verdict) => verdict,
             };
@@ -340,10 +342,10 @@ impl Router {
         is_old && known.channels.remove(address).is_some()
     }
 
-    /// As [`Router::moved_from`], for a stream on which nothing is due: a `current` that still answers is
+    /// As [`Self::moved_from`], for a stream on which nothing is due: a `current` that still answers is
     /// kept, whatever others may believe.
     pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        let link = (current.address.clone(), current.channel_made);
+        let link = (current.shard, current.address.clone(), current.channel_made);
         if self
             .known
             .lock()

@@ -57,6 +57,9 @@ pub(crate) fn judge_refusal(refusal: Refusal) -> Verdict {
     let answer = || format!("returned {}: {refusal}", refusal.reason);
     match refusal.reason {
         Reason::NotLeader => Verdict::Elsewhere { leader: None, answer: "is not the leader".into() },
+        Reason::NoQuorum if ["setting", "shard"].iter().any(|key| refusal.details.get(key).is_some()) => {
+            Verdict::Again { answer: answer(), applied: false, busy: false }
+        }
         Reason::NoQuorum => Verdict::Again {
             answer: "has no quorum: it cannot reach a majority".into(),
             applied: false,

@@ -214,7 +214,7 @@ pub struct Users {
 
 impl Users {
     pub(crate) fn new(calls: Caller) -> Self {
-        Self { calls }
+        Self { calls: calls.at_shard(0) }
     }
 
     /// Generates a token locally. It is not valid until registered with [`Users::add_token`] or
@@ -361,7 +361,7 @@ impl Users {
             resource: resource.to_wire().into(),
             name: name.to_owned(),
         };
-        Ok(self.calls.read(request).await?.can)
+        Ok(self.calls.in_namespace(&self.calls.namespace).read(request).await?.can)
     }
 
     fn to_wire(&self, grant: Grant) -> v1::Grant {

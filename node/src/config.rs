@@ -1,5 +1,7 @@
 //! Node configuration and its validation.
 
+mod sharding;
+
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +10,8 @@ use quorate_terms::limits::NODE_NAME_BYTES_MAX;
 use quorate_tls::Identity;
 
 use crate::{service, shards::proposal};
+
+pub use sharding::{REPLICAS_PER_NODE_MAX, Sharding};
 
 /// Stands for the hash of the first token if its file does not exist. No token has it.
 pub const MISSING_TOKEN: [u8; 32] = [0; 32];
@@ -46,6 +50,8 @@ pub struct Config {
     /// While this node leads, it has a member compacted whose state has more than so many bytes of free
     /// pages, and more free ones than used ones; 0: never.
     pub compact_above_bytes: u64,
+    /// Zones, data nodes and the placement of data shards.
+    pub sharding: Sharding,
     /// Times and sizes of replication.
     pub raft: quorate_raft::Settings,
     /// Bounds of the proposer.
@@ -54,6 +60,8 @@ pub struct Config {
     pub unanswered_bytes_max: usize,
     /// Most connections of clients; beyond it the one goes that has had no call for longest.
     pub client_connections_max: usize,
+    /// File descriptors beyond those of the clients. Replicas that need more take them from the clients.
+    pub spare_descriptors: usize,
     /// What each user may have of the node.
     pub user_limits: service::UserLimits,
     /// Most subscriptions that have metrics of their own: the longest ones.
@@ -131,10 +139,12 @@ impl Config {
             rejoin: false,
             pod_uid: None,
             compact_above_bytes: 0,
+            sharding: Sharding::default(),
             raft: quorate_raft::Settings::default(),
             proposal: proposal::Limits::default(),
             unanswered_bytes_max: 256 * 1024 * 1024,
             client_connections_max: 4096,
+            spare_descriptors: usize::MAX,
             user_limits: service::UserLimits { requests_per_second: 0, connections_max: 3072 },
             metrics_subscriptions_max: 1000,
             half_read_bytes_max: 128 * 1024 * 1024,
@@ -207,6 +217,7 @@ impl Config {
             }
         }
         self.check_sizes()?;
+        self.sharding.check()?;
         let joins = !self.join.is_empty() || self.rejoin;
         if joins && self.advertised_peer_addr(1).is_none() {
             let problem = "other nodes cannot connect to a wildcard address; use a specific host, or set \

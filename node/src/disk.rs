@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::components::Components;
 use crate::config::Config;
-use crate::shards::FIRST;
+use crate::shards::{FIRST, ShardId};
 
 /// How often the data directory and its volume are looked at.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,27 +23,39 @@ const MAP_PARTS: u64 = 16;
 /// The state keeps one part in so many of the reserve: what settles and deletes needs most is the log.
 const STATE_RESERVE_PARTS: u64 = 4;
 
-pub(crate) fn log_options(config: &Config, parts: &Components) -> LogOptions {
-    let defaults = LogOptions::default();
-    let log_bytes = config.raft.log_bytes_max.min(config.map_bytes_max / 4);
+/// A node has many data shards, so each gets only one part in so many of the buffers.
+fn buffer_parts(shard: ShardId) -> u64 {
+    if shard == FIRST { 1 } else { 4 }
+}
+
+/// A data shard keeps an eighth of the log.
+pub(crate) fn raft_settings(config: &Config, shard: ShardId) -> quorate_raft::Settings {
+    let log_bytes_max = config.raft.log_bytes_max.div_ceil(if shard == FIRST { 1 } else { 8 });
+    quorate_raft::Settings { log_bytes_max, ..config.raft.clone() }
+}
+
+pub(crate) fn log_options(config: &Config, parts: &Components, shard: ShardId) -> LogOptions {
+    let (defaults, share) = (LogOptions::default(), buffer_parts(shard));
+    let log_bytes = raft_settings(config, shard).log_bytes_max.min(config.map_bytes_max / 4);
     let segment = SegmentSize::of(log_bytes);
     LogOptions {
         max_bytes: config.map_bytes_max,
         segment,
         steady_bytes: segment.steady_bytes(log_bytes),
-        batch_bytes: defaults.batch_bytes.min(config.map_bytes_max / MAP_PARTS),
-        queue_bytes: config.log_queue_bytes,
+        tail_bytes: defaults.tail_bytes / share,
+        batch_bytes: (defaults.batch_bytes / share).min(config.map_bytes_max / MAP_PARTS),
+        queue_bytes: config.log_queue_bytes / share,
         reserve_bytes: config.disk_reserve_bytes,
         on_fatal: parts.on_fatal.clone(),
         ..defaults
     }
 }
 
-pub(crate) fn state_options(config: &Config, parts: &Components) -> StateOptions {
+pub(crate) fn state_options(config: &Config, parts: &Components, shard: ShardId) -> StateOptions {
     let defaults = StateOptions::default();
     StateOptions {
         map: map_size(config),
-        flush_bytes: defaults.flush_bytes.min(config.map_bytes_max / MAP_PARTS),
+        flush_bytes: (defaults.flush_bytes / buffer_parts(shard)).min(config.map_bytes_max / MAP_PARTS),
         // Segments of the log that are free again are no room for the state.
         reserve_bytes: config.disk_reserve_bytes / STATE_RESERVE_PARTS,
         on_fatal: parts.on_fatal.clone(),
@@ -57,16 +69,56 @@ fn map_size(config: &Config) -> MapSize {
     MapSize { initial_bytes: default.initial_bytes.min(max_bytes), max_bytes }
 }
 
-/// The log and the state of the shard, from a log that is open.
-pub(crate) fn open_state(
+/// A replica's open files.
+pub(crate) type Files = (Log, ShardLog, State);
+
+/// Opens a replica's log and state.
+pub(crate) async fn open(
     config: &Config,
     parts: &Components,
     dir: &DataDir,
-    log: &Log,
-) -> Result<(ShardLog, State), Error> {
-    let shard_log = log.shard(FIRST)?;
-    let state = State::open(dir, &shard_log, state_options(config, parts), &parts.disk)?;
-    Ok((shard_log, state))
+    shard: ShardId,
+) -> Result<Files, Error> {
+    let log = Log::open(dir, log_options(config, parts, shard), &parts.disk)?;
+    let options = state_options(config, parts, shard);
+    match log
+        .shard(shard)
+        .and_then(|of_shard| Ok((State::open(dir, &of_shard, options, &parts.disk)?, of_shard)))
+    {
+        Ok((state, of_shard)) => Ok((log, of_shard, state)),
+        Err(e) => {
+            log.close().await; // nobody may have the directory when its data is set aside
+            Err(e)
+        }
+    }
+}
+
+/// The same on a disk thread, for a node that serves other replicas meanwhile.
+pub(crate) async fn open_aside(
+    config: &Config,
+    parts: &Components,
+    dir: &DataDir,
+    shard: ShardId,
+) -> Result<Files, Error> {
+    let (config, own, dir) = (config.clone(), parts.clone(), dir.clone());
+    on_disk_thread(parts, async move { open(&config, &own, &dir, shard).await }).await
+}
+
+/// Runs file operations on a disk thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    parts: &Components,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    on_disk_thread(parts, async move { work() }).await
+}
+
+async fn on_disk_thread<T: Send + 'static>(
+    parts: &Components,
+    work: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    parts.disk.run("quorate-files", Box::pin(async move { drop(done.send(work.await)) })).join().await;
+    result.await.unwrap_or(Err(Error::Closed))
 }
 
 /// Has the node end when its data directory is gone, and keeps the figures of its room fresh, until `stop`.

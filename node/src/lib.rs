@@ -27,6 +27,7 @@ pub mod node;
 pub mod offline;
 pub mod pod;
 pub mod random;
+mod replicas;
 mod servers;
 pub mod service;
 pub mod shards;

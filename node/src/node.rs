@@ -11,20 +11,23 @@ use quorate_proto::peer::v1::AdoptRequest;
 use quorate_raft::peers::{HELLO_TIMEOUT, Me};
 use quorate_raft::service::{Join, LocalNode, PeerApi};
 use quorate_raft::transport::{Listener, Transport};
-use quorate_raft::{Formation, Founding, Gate, Joiner, Place, Replica, TakenIn};
+use quorate_raft::{End, Fatal, Formation, Founding, Joiner, Place, TakenIn};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
-use quorate_storage::log::Log;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{self, Members};
+use crate::cluster::directory::{Directory, Setup};
+use crate::cluster::planner::keep_planning;
+use crate::cluster::{self, Inbox, Members};
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN};
 use crate::edge::issuer;
+use crate::edge::listen::descriptors::Budget;
 use crate::edge::local::GatewayPort;
+use crate::replicas::{self, Base, Keeper, Running, as_member};
 use crate::servers::{self, Listeners};
 use crate::service::access::Proofs;
 use crate::service::access::jwt::{Fetched, Jwt};
@@ -33,30 +36,25 @@ use crate::service::admission::Admission;
 use crate::service::consume::FINISH_TIMEOUT;
 use crate::service::metrics::Gathered;
 use crate::service::{RateLimiter, Service};
-use crate::shards::Shard;
-use crate::shards::delivery::{self, Hub};
-use crate::shards::proposal::{LeaderTime, Proposer};
+use crate::shards::{FIRST, Shard, ShardId};
 use crate::start_error::StartError;
 use crate::tls::Ports;
 use crate::{disk, offline, pod};
 
-/// The only shard so far; it will hold the catalogue.
-const SHARD: u32 = 0;
-
 /// A running node.
 pub struct Node {
-    client_addr: String,
-    shard: Shard,
-    log: Log,
-    service: Service,
-    peer_api: PeerApi,
+    base: Base,
+    /// Its replica of shard 0; a data node has none.
+    first: Option<Running>,
+    /// Why a data node or a data shard's replica cannot go on.
+    end: End,
     /// Cancelled first: streams and requests are told to go elsewhere.
     draining: CancellationToken,
-    /// Cancelled when nothing is to be served any more.
-    stop: CancellationToken,
     servers: Vec<JoinHandle<()>>,
     tasks: Vec<JoinHandle<()>>,
     amqp: Mutex<Option<GatewayPort>>,
+    /// Keeps other processes out of the data directory.
+    _dir: DataDir,
 }
 
 /// Cancels the servers if the start is given up half way.
@@ -95,7 +93,8 @@ impl Node {
         let (adopt, mut adoptions) = mpsc::channel(1);
         let (join, members, inbox) = cluster::channel();
         let found = dir.identity().filter(|_| !planted(Bug::MemberSaysNew));
-        let started = listen_and_serve(&config, &parts, &ports, (incarnation, found), (adopt, join)).await?;
+        let (started, budget) =
+            listen_and_serve(&config, &parts, &ports, (incarnation, found), (adopt, join)).await?;
         if buggify("node/node/asked_while_starting") {
             // On real threads the servers answer while the start goes on. This is long enough to be asked.
             tokio::time::sleep(2 * HELLO_TIMEOUT).await;
@@ -107,53 +106,45 @@ impl Node {
             transport: parts.transport.clone(),
         };
         let identity = resolve_identity(&config, &parts, &dir, &started, &formation, &mut adoptions).await?;
-        let me = as_member(identity, &parts, &started.place);
-        started.peer_api.set_identity(me.clone());
-        let (log, shard, mut tasks) = match start_shard(&config, &parts, &dir, &me, &started, members).await {
-            Ok(running) => running,
-            Err(StartError::Storage(problem)) if config.rejoin && problem.is_loss() => {
-                drop(dir);
-                return Err(set_aside(&config, &problem));
+        let Started { place, service, peer_api, stop, .. } = &started;
+        let (place, service, peer_api, stop) =
+            (place.clone(), service.clone(), peer_api.clone(), stop.clone());
+        let base = Base { config, parts, place, service, peer_api, stop };
+        let me = base.member(FIRST, identity);
+        base.peer_api.set_identity(me.clone());
+        let directory = base.service.directory().clone();
+        directory.set_identity(me.clone());
+        let (mut tasks, end) = (Vec::new(), End::default());
+        let first = if directory.is_data_node() {
+            tasks.push(until(&base.stop, cluster::redirect_joins(directory.clone(), inbox)));
+            None
+        } else {
+            match start_first(&base, &dir, &formation, (me.clone(), members, inbox)).await {
+                Err(StartError::Storage(problem)) if base.config.rejoin && problem.is_loss() => {
+                    drop(dir);
+                    return Err(set_aside(&base.config, &problem));
+                }
+                running => Some(running?),
             }
-            Err(e) => return Err(e),
         };
-        let is_founder =
-            config.bootstrap.first().is_some_and(|(name, _)| *name == config.name) && me.node_id == 1;
-        if is_founder && !shard.replica.is_initialized().await? {
-            let members = formation.adopt_all(&me, &started.place.client_addr).await?;
-            shard.replica.initialize(members).await?;
+        let keeper = Keeper::new(base.clone(), end.clone(), budget);
+        tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
+        base.service.open();
+        let shard = first.as_ref().map(|first| first.shard.clone());
+        tasks.push(until(&base.stop, say_when_up_to_date(base.clone(), dir.clone(), shard.clone(), keeper)));
+        if let Some((backups, shard)) = base.parts.backups.clone().zip(shard) {
+            tasks.push(until(&started.draining, backups.run(base.service.clone(), shard)));
         }
-        started.service.admission().heed(shard.replica.refusal());
-        tasks.push(disk::watch(&dir, &shard.replica, &parts, started.stop.clone())?);
-        tasks.push(tokio::spawn(say_when_up_to_date(&config, &started, &parts, (me.clone(), &dir), &shard)));
-        let changing = cluster::Parts {
-            me,
-            replica: shard.replica.clone(),
-            proposer: shard.proposer.clone(),
-            time: shard.time.clone(),
-            seeds: config.seeds(),
-            transport: parts.transport.clone(),
-            stop: started.stop.clone(),
-        };
-        tasks.push(cluster::start(changing, inbox));
-        let servers = std::mem::take(&mut *started.servers.lock());
-        Ok(Self {
-            client_addr: started.place.client_addr.clone(),
-            shard,
-            log,
-            service: started.service.clone(),
-            peer_api: started.peer_api.clone(),
-            draining: started.draining.clone(),
-            stop: started.stop.clone(),
-            servers,
-            tasks,
-            amqp: Mutex::new(started.amqp.lock().take()),
-        })
+        let removal = end.clone();
+        tasks.push(until(&base.stop, async move { removal.because(directory.keep_reporting(&me).await) }));
+        let (servers, amqp) =
+            (std::mem::take(&mut *started.servers.lock()), started.amqp.lock().take().into());
+        Ok(Self { base, first, end, draining: started.draining.clone(), servers, tasks, amqp, _dir: dir })
     }
 
     /// `host:port` of the client API, as clients are told.
     pub fn client_addr(&self) -> &str {
-        &self.client_addr
+        &self.base.place.client_addr
     }
 
     /// The port of [`Config::amqp_addr`], once.
@@ -161,22 +152,44 @@ impl Node {
         self.amqp.lock().take()
     }
 
-    /// The shard that this node serves.
+    /// The node's replica of shard 0.
+    ///
+    /// # Panics
+    /// On a data node. See [`Self::replica`].
     pub fn shard(&self) -> &Shard {
-        &self.shard
+        &self.first.as_ref().expect("a data node has no replica of shard 0").shard
+    }
+
+    /// The node's replica of a shard, if it has one.
+    pub fn replica(&self, id: ShardId) -> Option<Shard> {
+        self.base.service.directory().replica(id)
     }
 
     /// What this node can be asked, without any protocol.
     pub fn service(&self) -> &Service {
-        &self.service
+        &self.base.service
+    }
+
+    /// Returns why the node cannot go on, once it cannot.
+    pub async fn ended(&self) -> Fatal {
+        let of_first = OptionFuture::from(self.first.as_ref().map(|first| first.shard.replica.ended()));
+        let why = tokio::select! {
+            biased;
+            Some(why) = of_first => why,
+            why = self.end.reached() => why,
+        };
+        if matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
+            tracing::error!("{why}");
+        }
+        why
     }
 
     /// Before a planned stop of one node: clients are told to go elsewhere, and leadership is handed over.
     pub async fn drain(&self) {
         self.draining.cancel();
-        self.shard.replica.drain(true).await;
+        self.base.peer_api.drain_all(true).await;
         // Entries in flight are answered once the next leader commits them, which needs the peer port.
-        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.service.join()).await;
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.base.service.join()).await;
     }
 
     /// Stops the node in the order of the flow: servers, shell, replica, state, log.
@@ -184,25 +197,19 @@ impl Node {
         Box::pin(self.end())
     }
 
-    async fn end(self) {
+    async fn end(mut self) {
         self.draining.cancel();
-        self.stop.cancel();
-        // Nobody makes room for a node that stops.
-        self.log.stop_waiting_for_space();
-        self.shard.state().stop_waiting_for_space();
-        for task in self.servers.into_iter().chain(self.tasks) {
-            if let Err(e) = task.await {
-                tracing::error!("background task failed: {e}");
-            }
-        }
-        self.service.join().await;
-        self.peer_api.clear();
-        self.shard.replica.shutdown().await;
-        if let Err(e) = self.shard.state().clone().close().await {
-            tracing::warn!("failed to flush the state at shutdown, will replay the log on restart: {e}");
-        }
-        self.log.close().await;
+        self.base.stop.cancel();
+        OptionFuture::from(self.first.as_mut().map(Running::halt)).await;
+        replicas::join(self.servers).await;
+        replicas::join(self.tasks).await;
+        self.base.service.join().await;
+        OptionFuture::from(self.first.map(|first| first.close(&self.base))).await;
     }
+}
+
+fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    tokio::spawn(stop.clone().run_until_cancelled_owned(task).map(drop))
 }
 
 fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> {
@@ -215,29 +222,25 @@ fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> 
     Ok(dir)
 }
 
-/// Lets the node count as ready once it has what was committed when it came back.
-fn say_when_up_to_date(
-    config: &Config,
-    started: &Started,
-    parts: &Components,
-    (me, dir): (Me, &DataDir),
-    shard: &Shard,
-) -> impl Future<Output = ()> + use<> {
-    let (service, replica) = (started.service.clone(), shard.replica.clone());
-    let (transport, stop) = (parts.transport.clone(), started.stop.clone());
-    let (dir, pod) = (dir.clone(), config.pod_uid.clone());
-    let is_token_missing = config.first_token == Some(MISSING_TOKEN);
-    async move {
-        if stop.run_until_cancelled(cluster::caught_up(&me, &replica, &transport)).await.is_some() {
-            pod::note(&dir, pod.as_deref());
-            service.mark_caught_up();
-            if is_token_missing && read::revision_of(&replica.state().read(), 0).is_ok_and(|it| it == 0) {
-                tracing::error!(
-                    "nobody can log in: the cluster has no users, and the --first-token-file does not exist; \
-                     create the file and restart the node"
-                );
-            }
+/// Lets the node count as ready once its replicas have what was committed when it came back.
+async fn say_when_up_to_date(base: Base, dir: DataDir, first: Option<Shard>, keeper: Keeper) {
+    let directory = base.service.directory();
+    match &first {
+        Some(first) => {
+            cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;
+            directory.catalogue_with(first);
         }
+        None => drop(directory.subscribe().wait_for(|known| known.revision > 0).await),
+    }
+    pod::note(&dir, base.config.pod_uid.as_deref());
+    keeper.caught_up().await;
+    directory.mark_caught_up();
+    let has_no_users = |first: Shard| read::revision_of(&first.state().read(), 0).is_ok_and(|it| it == 0);
+    if base.config.first_token == Some(MISSING_TOKEN) && first.is_some_and(has_no_users) {
+        tracing::error!(
+            "nobody can log in: the cluster has no users, and the --first-token-file does not exist; create the \
+             file and restart the node"
+        );
     }
 }
 
@@ -248,7 +251,7 @@ async fn listen_and_serve(
     ports: &Ports,
     (incarnation, found): ([u8; 16], Option<Identity>),
     (adopt, join): (mpsc::Sender<AdoptRequest>, mpsc::Sender<Join>),
-) -> Result<Started, StartError> {
+) -> Result<(Started, Budget), StartError> {
     let clients = bind(&*ports.clients, &config.client_addr, "clients").await?;
     let peers = bind(&*ports.peers, &config.peer_addr, "peers").await?;
     let health = bind(&*ports.http, &config.http_addr, "HTTP").await?;
@@ -269,8 +272,11 @@ async fn listen_and_serve(
     let to_fetch = jwt.as_ref().and_then(Jwt::to_fetch);
     let passwords = Passwords::new(parts.disk.clone(), move || random.id());
     let proofs = Proofs { passwords, first_token: config.first_token, jwt, random: parts.random.clone() };
+    let node =
+        LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
+    let peer_api = PeerApi::new(node, found.map(|found| as_member(FIRST, found, parts, &place)), adopt, join);
     let service = Service::new(
-        parts.transport.clone(),
+        (parts.transport.clone(), directory_of(config, parts, peer_api.clone())),
         admission,
         proofs,
         RateLimiter::new(config.user_limits),
@@ -278,18 +284,15 @@ async fn listen_and_serve(
         parts.traces.clone(),
         draining.clone(),
     );
-    let node =
-        LocalNode { name: config.name.clone(), incarnation, place: place.clone(), versions: parts.versions };
-    let peer_api = PeerApi::new(node, found.map(|found| as_member(found, parts, &place)), adopt, join);
     let listeners = Listeners { clients, peers, http: health };
-    let (mut servers, node) =
+    let (mut servers, node, budget) =
         servers::start(config, parts, ports, listeners, (&service, &peer_api), &stop).await?;
     if let Some(to_fetch) = to_fetch {
         servers.push(keep_jwt_keys(parts, to_fetch, stop.clone())?);
     }
     let servers = Mutex::new(servers);
     let amqp = Mutex::new(amqp.map(|listener| GatewayPort { listener, node }));
-    Ok(Started { amqp, stop, servers, place, service, peer_api, draining })
+    Ok((Started { amqp, stop, servers, place, service, peer_api, draining }, budget))
 }
 
 fn keep_jwt_keys(
@@ -308,11 +311,6 @@ async fn bind(port: &dyn Transport, addr: &str, what: &'static str) -> Result<Bo
 
 fn listen_error(addr: &str, what: &'static str, source: io::Error) -> StartError {
     StartError::Listen { addr: addr.into(), what, source }
-}
-
-fn as_member(identity: Identity, parts: &Components, place: &Place) -> Me {
-    let Identity { cluster_id, node_id, incarnation, name, joined_at, .. } = identity;
-    Me { cluster_id, node_id, incarnation, name, joined_at, versions: parts.versions, place: place.clone() }
 }
 
 /// Who this node is: from its directory, or from the cluster that forms.
@@ -387,6 +385,7 @@ async fn join(
         client_addr,
         versions: parts.versions,
         transport: parts.transport.clone(),
+        shard: None,
     };
     Ok(joiner.join(&config.seeds()).await?)
 }
@@ -401,64 +400,35 @@ fn set_aside(config: &Config, problem: &quorate_storage::Error) -> StartError {
     }
 }
 
-async fn start_shard(
-    config: &Config,
-    parts: &Components,
+/// Starts the replica of shard 0, and forms the cluster if this node is its founder.
+async fn start_first(
+    base: &Base,
     dir: &DataDir,
-    me: &Me,
-    started: &Started,
-    members: Members,
-) -> Result<(Log, Shard, Vec<JoinHandle<()>>), StartError> {
-    let log = Log::open(dir, disk::log_options(config, parts), &parts.disk)?;
-    let (shard_log, state) = match disk::open_state(config, parts, dir, &log) {
-        Ok(opened) => opened,
-        Err(e) => {
-            log.close().await; // nobody may have the directory when its data is set aside
-            return Err(e.into());
-        }
-    };
-    #[expect(clippy::disallowed_methods, reason = "the hub takes each at once and waits for nobody")]
-    let (applied_tx, applied) = mpsc::unbounded_channel();
-    let replica = Replica::start(quorate_raft::Parts {
-        me: me.clone(),
-        shard: SHARD,
-        settings: config.raft.clone(),
-        log: shard_log,
-        state,
+    formation: &Formation,
+    (me, members, inbox): (Me, Members, Inbox),
+) -> Result<Running, StartError> {
+    let Base { config, parts, .. } = base;
+    let mut first = base.start(me.clone(), disk::open(config, parts, dir, FIRST).await?, members).await?;
+    let is_founder =
+        config.bootstrap.first().is_some_and(|(name, _)| *name == config.name) && me.node_id == 1;
+    if is_founder && !first.shard.replica.is_initialized().await? {
+        let members = formation.adopt_all(&me, &base.place.client_addr).await?;
+        first.shard.replica.initialize(members).await?;
+    }
+    first.supervise(base, dir, inbox)?;
+    first.spawn(keep_planning(base.service.directory().clone(), first.shard.clone()));
+    Ok(first)
+}
+
+fn directory_of(config: &Config, parts: &Components, peer_api: PeerApi) -> Directory {
+    let (disk, clock) = (parts.disk.clone(), parts.clock.clone());
+    let (path, reserve) = (config.data_dir.clone(), config.disk_reserve_bytes);
+    Directory::new(Setup {
+        settings: config.sharding.clone(),
+        seeds: config.seeds(),
         transport: parts.transport.clone(),
-        applied: applied_tx,
-        gate: Gate::new(parts.versions),
-        wall_ms: {
-            let clock = parts.clock.clone();
-            Arc::new(move || clock.now_ms())
-        },
+        peer_api,
+        free_bytes: Box::new(move || disk.volume(&path).free_bytes.saturating_sub(reserve)),
+        wall_ms: Box::new(move || clock.now_ms()),
     })
-    .await?;
-    let stop = started.stop.clone();
-    let time = Arc::new(LeaderTime::new(replica.clone(), parts.clock.clone()));
-    let (proposer, packer) = Proposer::start(replica.clone(), time.clone(), config.proposal, stop.clone());
-    let hub = Arc::new(Hub::default());
-    let shell = delivery::Parts {
-        replica: replica.clone(),
-        proposer: proposer.clone(),
-        time: time.clone(),
-        hub: hub.clone(),
-        applied,
-        stop,
-    };
-    let mut tasks = delivery::start(shell);
-    tasks.push(packer);
-    let shard = Shard { leadership: replica.leadership(), replica: replica.clone(), proposer, time, hub };
-    started.peer_api.add_replica(SHARD, replica);
-    started.service.serve(me.clone(), members, shard.clone());
-    started.service.keep_schedules(shard.clone());
-    if parts.http_api.is_some() && config.http.is_enabled {
-        started.service.keep_rates(shard.clone());
-    }
-    started.service.keep_compact(config.compact_above_bytes);
-    if let Some(backups) = parts.backups.clone() {
-        let running = backups.run(started.service.clone(), shard.clone());
-        tasks.push(tokio::spawn(started.draining.clone().run_until_cancelled_owned(running).map(drop)));
-    }
-    Ok((log, shard, tasks))
 }

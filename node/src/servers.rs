@@ -12,10 +12,10 @@ use crate::edge::forward::{Forwarder, handshake};
 use crate::edge::grpc::Api;
 use crate::edge::http::health::{self, Secured};
 use crate::edge::http::port::Port;
-use crate::edge::listen::descriptors::{HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
+use crate::edge::listen::descriptors::{Budget, HTTP_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX};
 use crate::edge::listen::slots::Slots;
 use crate::edge::local::Local;
-use crate::edge::{http, listen};
+use crate::edge::{directory, http, listen};
 use crate::service::Service;
 use crate::start_error::StartError;
 use crate::tls::Ports;
@@ -34,10 +34,12 @@ pub(crate) async fn start(
     listeners: Listeners,
     (service, peer_api): (&Service, &PeerApi),
     stop: &CancellationToken,
-) -> Result<(Vec<JoinHandle<()>>, Local), StartError> {
+) -> Result<(Vec<JoinHandle<()>>, Local, Budget), StartError> {
     let of_clients = Slots::new("clients", config.client_connections_max);
     let of_peers = Slots::new("peers", PEER_CONNECTIONS_MAX);
     let of_http = Slots::new("http", HTTP_CONNECTIONS_MAX);
+    let (clients_max, spare) = (config.client_connections_max, config.spare_descriptors);
+    let budget = Budget { clients: of_clients.clone(), peers: of_peers.clone(), clients_max, spare };
     let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), of_clients.clone());
     let api = Api::new(service.clone());
     let half_read = api.half_read(config.half_read_bytes_max);
@@ -66,10 +68,12 @@ pub(crate) async fn start(
     let of_http = http::incoming(listeners.http, of_http, of_clients.clone());
     let (local, of_gateways) = Local::new(of_clients.clone());
     let to_grpc = select(to_grpc, of_gateways);
+    let of_nodes =
+        quorate_raft::service::router(peer_api.clone()).add_service(directory::server(service.clone()));
     let servers = vec![
         http::serve(routes, select(of_http, to_http), stop.clone()),
         listen::serve(grpc, select(listen::incoming(listeners.clients, of_clients), to_grpc), stop.clone()),
-        listen::serve(quorate_raft::service::router(peer_api.clone()), peers, stop.clone()),
+        listen::serve(of_nodes, peers, stop.clone()),
     ];
-    Ok((servers, local))
+    Ok((servers, local, budget))
 }

@@ -48,6 +48,9 @@ pub enum StartError {
         /// This node.
         name: String,
     },
+    /// A data node has no replica of shard 0.
+    #[error("this is a data node, which has no replica of shard 0; choose a data shard with --shard")]
+    DataNode,
     /// The cluster did not form.
     #[error(transparent)]
     Formation(#[from] FormationError),

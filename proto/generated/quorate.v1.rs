@@ -7395,6 +7395,12 @@ pub struct Namespace {
     /// Number of remembered idempotency keys.
     #[prost(uint64, tag = "10")]
     pub idempotency_keys: u64,
+    /// The shard that holds it.
+    #[prost(uint32, tag = "11")]
+    pub shard: u32,
+    /// List only: its shard did not answer, so the counts above are unknown.
+    #[prost(bool, tag = "12")]
+    pub unavailable: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateNamespaceRequest {
@@ -7402,9 +7408,17 @@ pub struct CreateNamespaceRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub quotas: ::core::option::Option<Quotas>,
+    /// 0 stores the namespace in shard 0. 1 places it in a data shard, which needs
+    /// format version 6.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CreateNamespaceResponse {}
+pub struct CreateNamespaceResponse {
+    /// The shard that holds it.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateNamespaceRequest {
     #[prost(string, tag = "1")]
@@ -9876,6 +9890,141 @@ pub mod topology_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LocateResponse {
+    /// One for each partition of the namespace.
+    #[prost(message, repeated, tag = "1")]
+    pub shards: ::prost::alloc::vec::Vec<Location>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Location {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// host:port of the leader's client API; empty if unknown.
+    #[prost(string, tag = "2")]
+    pub leader_addr: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShardsResponse {
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeInfo>,
+    /// Sorted by id, starting with shard 0.
+    #[prost(message, repeated, tag = "2")]
+    pub shards: ::prost::alloc::vec::Vec<ShardInfo>,
+    /// Whether balancing is paused.
+    #[prost(bool, tag = "3")]
+    pub paused: bool,
+    /// What balancing would do next, in order.
+    #[prost(message, repeated, tag = "4")]
+    pub planned: ::prost::alloc::vec::Vec<PlannedMove>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeInfo {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_addr: ::prost::alloc::string::String,
+    /// Empty if the node has none.
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
+    /// Whether the node has no replica of shard 0.
+    #[prost(bool, tag = "4")]
+    pub data_node: bool,
+    /// Whether its replicas are being moved away.
+    #[prost(bool, tag = "5")]
+    pub leaving: bool,
+    #[prost(bool, tag = "6")]
+    pub reachable: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardInfo {
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// False while the shard forms.
+    #[prost(bool, tag = "2")]
+    pub active: bool,
+    /// The nodes that are to hold a replica.
+    #[prost(string, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Empty if no reachable node leads.
+    #[prost(string, tag = "4")]
+    pub leader: ::prost::alloc::string::String,
+    /// The namespaces that the caller has a permission in. Empty for shard 0.
+    #[prost(string, repeated, tag = "5")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes that lose and gain a replica in the move under way. Either may be
+    /// empty.
+    #[prost(string, tag = "6")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub to: ::prost::alloc::string::String,
+    /// Log entries that the new replica still lacks.
+    #[prost(uint64, tag = "8")]
+    pub lag_entries: u64,
+    /// Size of the leader's state file.
+    #[prost(uint64, tag = "9")]
+    pub state_bytes: u64,
+    /// How many more voters can fail before the shard stops; negative if it has.
+    #[prost(sint32, tag = "10")]
+    pub tolerance: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlannedMove {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+    /// Only the leadership moves.
+    #[prost(bool, tag = "4")]
+    pub leadership: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveShardRequest {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveShardResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBalancingRequest {
+    #[prost(bool, tag = "1")]
+    pub paused: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBalancingResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLeavingRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub leaving: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLeavingResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefoundShardRequest {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The node that founds it.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefoundShardResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiagnoseRequest {}
 /// Diagnostic output. The text is human-readable and its format may change.
@@ -10002,7 +10151,7 @@ pub struct MembersResponse {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<Member>,
-    /// Id of the leader of shard 0; 0 if unknown.
+    /// Id of the shard's leader; 0 if unknown.
     #[prost(uint64, tag = "3")]
     pub leader_id: u64,
 }
@@ -10294,7 +10443,8 @@ pub mod cluster_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Cluster membership, status and maintenance.
+    /// Cluster membership, status and maintenance. Members, TransferLeader, Recover,
+    /// Audit, Compact and Scrub concern the shard in the `quorate-shard` header.
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10693,6 +10843,154 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.v1.Cluster", "Diagnose"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the shards that hold a namespace. Any node responds from its local
+        /// view. Send the shard's id in the `quorate-shard` header of later requests.
+        pub async fn locate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LocateRequest>,
+        ) -> std::result::Result<tonic::Response<super::LocateResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/Locate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Cluster", "Locate"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists nodes and shards, the moves under way and the planned ones. Works
+        /// without a leader.
+        pub async fn shards(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ShardsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ShardsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/Shards",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Cluster", "Shards"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts moving a replica of a data shard to another node.
+        pub async fn move_shard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveShardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/MoveShard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "MoveShard"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
+        /// nodes are replaced either way.
+        pub async fn set_balancing(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetBalancingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetBalancingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/SetBalancing",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "SetBalancing"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts moving all replicas off a node, or stops that. RemoveMember starts
+        /// it too.
+        pub async fn set_leaving(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetLeavingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLeavingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/SetLeaving",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "SetLeaving"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Founds a data shard again after the loss of all its replicas: from a backup
+        /// that was restored on the node, or else empty. Fails with MEMBER_UNFIT while
+        /// a replica is reachable.
+        pub async fn refound_shard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RefoundShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RefoundShardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/RefoundShard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "RefoundShard"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10807,8 +11105,57 @@ pub mod cluster_server {
             tonic::Response<super::DiagnoseResponse>,
             tonic::Status,
         >;
+        /// Returns the shards that hold a namespace. Any node responds from its local
+        /// view. Send the shard's id in the `quorate-shard` header of later requests.
+        async fn locate(
+            &self,
+            request: tonic::Request<super::LocateRequest>,
+        ) -> std::result::Result<tonic::Response<super::LocateResponse>, tonic::Status>;
+        /// Lists nodes and shards, the moves under way and the planned ones. Works
+        /// without a leader.
+        async fn shards(
+            &self,
+            request: tonic::Request<super::ShardsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ShardsResponse>, tonic::Status>;
+        /// Starts moving a replica of a data shard to another node.
+        async fn move_shard(
+            &self,
+            request: tonic::Request<super::MoveShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveShardResponse>,
+            tonic::Status,
+        >;
+        /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
+        /// nodes are replaced either way.
+        async fn set_balancing(
+            &self,
+            request: tonic::Request<super::SetBalancingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetBalancingResponse>,
+            tonic::Status,
+        >;
+        /// Starts moving all replicas off a node, or stops that. RemoveMember starts
+        /// it too.
+        async fn set_leaving(
+            &self,
+            request: tonic::Request<super::SetLeavingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLeavingResponse>,
+            tonic::Status,
+        >;
+        /// Founds a data shard again after the loss of all its replicas: from a backup
+        /// that was restored on the node, or else empty. Fails with MEMBER_UNFIT while
+        /// a replica is reachable.
+        async fn refound_shard(
+            &self,
+            request: tonic::Request<super::RefoundShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RefoundShardResponse>,
+            tonic::Status,
+        >;
     }
-    /// Cluster membership, status and maintenance.
+    /// Cluster membership, status and maintenance. Members, TransferLeader, Recover,
+    /// Audit, Compact and Scrub concern the shard in the `quorate-shard` header.
     #[derive(Debug)]
     pub struct ClusterServer<T> {
         inner: Arc<T>,
@@ -11438,6 +11785,270 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DiagnoseSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/Locate" => {
+                    #[allow(non_camel_case_types)]
+                    struct LocateSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::LocateRequest>
+                    for LocateSvc<T> {
+                        type Response = super::LocateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LocateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::locate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LocateSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/Shards" => {
+                    #[allow(non_camel_case_types)]
+                    struct ShardsSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::ShardsRequest>
+                    for ShardsSvc<T> {
+                        type Response = super::ShardsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ShardsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::shards(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ShardsSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/MoveShard" => {
+                    #[allow(non_camel_case_types)]
+                    struct MoveShardSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::MoveShardRequest>
+                    for MoveShardSvc<T> {
+                        type Response = super::MoveShardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MoveShardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::move_shard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MoveShardSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/SetBalancing" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetBalancingSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::SetBalancingRequest>
+                    for SetBalancingSvc<T> {
+                        type Response = super::SetBalancingResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetBalancingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::set_balancing(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetBalancingSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/SetLeaving" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetLeavingSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::SetLeavingRequest>
+                    for SetLeavingSvc<T> {
+                        type Response = super::SetLeavingResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetLeavingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::set_leaving(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetLeavingSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/RefoundShard" => {
+                    #[allow(non_camel_case_types)]
+                    struct RefoundShardSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::RefoundShardRequest>
+                    for RefoundShardSvc<T> {
+                        type Response = super::RefoundShardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RefoundShardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::refound_shard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RefoundShardSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

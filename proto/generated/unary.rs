@@ -62,3 +62,9 @@ impl Unary for crate::v1::AuditRequest { const PATH: &str = "/quorate.v1.Cluster
 impl Unary for crate::v1::CompactRequest { const PATH: &str = "/quorate.v1.Cluster/Compact"; type Answer = crate::v1::CompactResponse; }
 impl Unary for crate::v1::ScrubRequest { const PATH: &str = "/quorate.v1.Cluster/Scrub"; type Answer = crate::v1::ScrubResponse; }
 impl Unary for crate::v1::DiagnoseRequest { const PATH: &str = "/quorate.v1.Cluster/Diagnose"; type Answer = crate::v1::DiagnoseResponse; }
+impl Unary for crate::v1::LocateRequest { const PATH: &str = "/quorate.v1.Cluster/Locate"; type Answer = crate::v1::LocateResponse; }
+impl Unary for crate::v1::ShardsRequest { const PATH: &str = "/quorate.v1.Cluster/Shards"; type Answer = crate::v1::ShardsResponse; }
+impl Unary for crate::v1::MoveShardRequest { const PATH: &str = "/quorate.v1.Cluster/MoveShard"; type Answer = crate::v1::MoveShardResponse; }
+impl Unary for crate::v1::SetBalancingRequest { const PATH: &str = "/quorate.v1.Cluster/SetBalancing"; type Answer = crate::v1::SetBalancingResponse; }
+impl Unary for crate::v1::SetLeavingRequest { const PATH: &str = "/quorate.v1.Cluster/SetLeaving"; type Answer = crate::v1::SetLeavingResponse; }
+impl Unary for crate::v1::RefoundShardRequest { const PATH: &str = "/quorate.v1.Cluster/RefoundShard"; type Answer = crate::v1::RefoundShardResponse; }

@@ -42,3 +42,7 @@ pub const REDIRECT_HEADER: &str = "quorate-redirect";
 /// The `host:port` of a leader that the client cannot reach. While that node leads, followers forward the
 /// request despite [`REDIRECT_HEADER`].
 pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";
+
+/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a namespace in
+/// another shard gets `CLIENT_TOO_OLD`. With a wrong id it gets `WRONG_SHARD`, whose detail `shard` is right.
+pub const SHARD_HEADER: &str = "quorate-shard";

@@ -71,6 +71,7 @@ mod schedules;
 mod service_layer;
 mod sessions;
 mod shapes;
+mod shards;
 mod shells;
 mod silent_failures;
 mod threads;

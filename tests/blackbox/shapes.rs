@@ -34,7 +34,7 @@ const BENCH: &str = "work:text messages:number seconds:number msgs_per_second:nu
                      verified:bool";
 const USER: &str = "name:text has_password:bool tokens:@tokens grants:@grants";
 const NAMESPACE: &str = "name:text queues:number subscriptions:number consumers:number producers:number keys:number \
-                         idempotency_keys:number bytes:number quotas:@quotas";
+                         idempotency_keys:number bytes:number quotas:@quotas shard:number";
 const ENTRY: &str = "key:text version:number value?:text value_base64?:text expires_at?:time";
 /// A schedule.
 const SCHEDULE: &str = "name:text queue:text cron:text time_zone:text skip_missed:bool next_at:text last_at:text|null key:text body:text \
@@ -259,6 +259,13 @@ fn of_the_rest() -> Vec<Pinned> {
         ("cluster undrain", "undrained:text".into(), &["cluster undrain n2"]),
         ("cluster shrink", "removed:list-text".into(), &["cluster shrink --to 3"]),
         ("health", "ok:bool problems:list-text".into(), &["health"]),
+        (
+            "shard list",
+            "shard:number state:text leader:text|null nodes:list-text tolerance:number state_bytes:number \
+             namespaces:list-text from:text|null to:text|null lag_entries:number".into(),
+            &["shard list"],
+        ),
+        ("cluster rebalance", "paused:bool moving:list-@move planned:list-@move".into(), &["cluster rebalance --dry-run"]),
         ("cluster remove", "removed:text".into(), &["cluster remove n2"]),
         ("bench publish", text(&[BENCH, "confirm_us:@percentiles"]), &["bench publish --seconds 1 --warmup 0 --producers 2"]),
         (
@@ -276,7 +283,7 @@ fn of_the_rest() -> Vec<Pinned> {
 }
 
 fn of_operations() -> Vec<Pinned> {
-    let backup = "cluster_id:text index:number time:time version:number program:text digest:text rows:number bytes:number";
+    let backup = "cluster_id:text index:number time:time version:number program:text digest:text rows:number bytes:number shards:number";
     let upgrade = "state:text active:number target:number behind:list-text";
     vec![
         ("cluster backup", backup.into(), &["cluster backup {dir}/backup"]),
@@ -299,8 +306,8 @@ fn of_operations() -> Vec<Pinned> {
             &["inspect {dir}/restored"],
         ),
         ("debug bundle", "file:text missing:list-text".into(), &["debug bundle {dir}/bundle.tar"]),
-        ("cluster compact", "name:text freed_bytes:number".into(), &["cluster compact n1"]),
-        ("cluster scrub", "name:text checked_bytes:number".into(), &["cluster scrub n1 --rate 0"]),
+        ("cluster compact", "name:text shard:number freed_bytes:number".into(), &["cluster compact n1"]),
+        ("cluster scrub", "name:text shard:number checked_bytes:number".into(), &["cluster scrub n1 --rate 0"]),
         ("cluster upgrade status", upgrade.into(), &["cluster upgrade status"]),
         ("cluster upgrade finalize", upgrade.into(), &["cluster upgrade finalize"]),
     ]
@@ -355,7 +362,7 @@ fn of_users() -> Vec<Pinned> {
         ("user list", USER.into(), &["user list"]),
         (
             "audit",
-            "number:number at:time user:text token:text act:text namespace:text subject:text done:bool"
+            "shard:number number:number at:time user:text token:text act:text namespace:text subject:text done:bool"
                 .into(),
             &["audit"],
         ),
@@ -394,6 +401,8 @@ fn every_json_command_has_a_pinned_schema() {
     let mut pinned: BTreeSet<String> = verbs().iter().map(|(verb, _, _)| (*verb).to_owned()).collect();
     // A cluster that works refuses it: `lost_majority.rs` has its shape.
     pinned.insert("cluster recover apply".into());
+    // `shard show` prints what `cluster status` does. `shards/` has the shapes of the other two.
+    pinned.extend(["shard show", "shard move", "shard refound"].map(Into::into));
     // `definitions.rs` has these.
     pinned.extend(["export".into(), "import".into()]);
     assert_eq!(found, pinned);

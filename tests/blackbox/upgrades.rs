@@ -181,3 +181,47 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     until_state(&cluster, "done");
     load.judge(&cluster);
 }
+
+#[test]
+#[ignore = "full tier: builds a release"]
+fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use crate::shards::run;
+
+    let (old, mut cluster) = (released("ab427b0"), Cluster::prepare(3, &[]));
+    (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
+    cluster.start_all();
+    let endpoints = cluster.endpoints();
+    let old_client =
+        |line: &str| crate::harness::Command::of(&old, &endpoints, &line.split(' ').collect::<Vec<_>>());
+    let token = cluster.file("token", old_client("user create root --admin --token t").run().ok().stdout);
+    std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).expect("a file");
+    let root = format!("--token-file {token} --timeout 60s");
+    let lines = cluster.file("lines", (0..5000).map(|n| format!("{n}\n")).collect::<String>());
+    old_client(&format!("queue create backlog --order total {root}")).run().ok();
+    old_client(&format!("publish backlog --file {lines} {root}")).run().ok();
+    let bench = format!("bench pipeline --rate 200 --seconds 40 {root}");
+    let mut load = old_client(&bench).timeout(s(200)).start();
+    for node in 0..3 {
+        assert_eq!(cluster.node(node).stop(), 0);
+        cluster.node(node).set_program(&[QUORATE]);
+        cluster.restart(node);
+        until("the node is ready", s(60), || (cluster.nodes()[node].get("/readyz").0 == 200).then_some(()));
+    }
+    let create = format!("namespace create shop --partitions 1 {root}");
+    until("a refusal", s(30), || run(&cluster, &create).stderr.contains("finalize").then_some(()));
+    run(&cluster, &format!("cluster upgrade finalize {root}")).ok();
+    run(&cluster, &create).ok();
+    run(&cluster, &format!("queue create q --namespace shop {root}")).ok();
+    run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
+    assert!(load.is_running(), "the load ended too early: {}", load.complained());
+    // It verifies that nothing was lost, repeated or reordered.
+    load.wait().ok();
+    old_client(&format!("publish q x --namespace shop {root}")).run().fails(1, &["CLIENT_TOO_OLD"]);
+    old_client(&format!("cluster backup {} {root}", cluster.path("b"))).run().fails(1, &["CLIENT_TOO_OLD"]);
+    assert_eq!(old_client(&format!("cluster status -o json {root}")).run().ok().lines().len(), 3);
+    let received =
+        old_client(&format!("receive backlog --count 5000 --body {root}")).timeout(s(120)).run().ok();
+    assert_eq!(received.stdout, std::fs::read_to_string(lines).expect("the file"));
+}

@@ -224,6 +224,8 @@ fn member_versions_are_shown_and_an_incompatible_node_cannot_join() {
     let transport: Arc<dyn Transport> = Arc::new(Tcp);
     let leader = cluster.nodes()[cluster.leader()].peer_addr.clone();
     let request = wire::JoinRequest {
+        shard: 0,
+        cluster_id: Default::default(),
         name: "n4".into(),
         incarnation: Bytes::from_static(&[4; 16]),
         peer_addr: "127.0.0.1:1".into(),

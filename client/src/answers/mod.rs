@@ -5,6 +5,7 @@ mod cluster;
 mod message;
 mod producer;
 mod queue;
+mod shards;
 mod subscription;
 
 pub use cluster::{
@@ -13,4 +14,5 @@ pub use cluster::{
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueCheck, QueueInfo, QueueStat};
+pub use shards::{Layout, NodeInfo, PlannedMove, ShardInfo};
 pub use subscription::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};

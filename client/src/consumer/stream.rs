@@ -12,7 +12,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::connect::{Channel, MESSAGE_BYTES_MAX};
-use crate::router::{Failed, Leader, Router};
+use crate::router::{Failed, Leader};
+use crate::routes::Router;
 
 /// Requests that wait for the transport. Few, so that while it is busy settles gather into longer ranges.
 const REQUESTS_QUEUED: usize = 2;

@@ -14,7 +14,8 @@ use tonic::{Status, Streaming};
 
 use crate::calls::Caller;
 use crate::connect::{Channel, MESSAGE_BYTES_MAX};
-use crate::router::{Failed, Leader, Router};
+use crate::router::{Failed, Leader};
+use crate::routes::Router;
 
 /// Batches that wait for the transport. Few, so that while it is busy messages gather into larger batches.
 const REQUESTS_QUEUED: usize = 2;

@@ -20,7 +20,7 @@ use crate::calls::Caller;
 use crate::connect::Channel;
 use crate::error::{Error, Reason};
 use crate::random::Random;
-use crate::router::Link;
+use crate::router::{ATTEMPT_FIRST, Link};
 use crate::status::{Verdict, judge};
 
 /// How long the cluster remembers the session without use, in milliseconds: longer than anybody goes on
@@ -103,7 +103,7 @@ impl Session {
         };
         let attempts = Mutex::new(Attempts::default());
         let attempt = |channel, link| self.attempt((channel, link), calls, request, number.seq, &attempts);
-        match calls.router.call_linked(deadline, attempt).await {
+        match calls.router.call_linked(deadline, ATTEMPT_FIRST, attempt).await {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().refused => Err(failed.error),
             Err(_) if attempts.lock().forgotten => {

@@ -305,6 +305,26 @@ export class MemberUnfitError extends QuorateError {
   static override readonly reason = 'MEMBER_UNFIT';
   declare readonly reason: 'MEMBER_UNFIT';
 }
+/** The namespace is in another shard. This client follows that by itself. */
+export class WrongShardError extends QuorateError {
+  static override readonly reason = 'WRONG_SHARD';
+  declare readonly reason: 'WRONG_SHARD';
+}
+/** The request names no shard, and needs one. This client always names one. */
+export class ClientTooOldError extends QuorateError {
+  static override readonly reason = 'CLIENT_TOO_OLD';
+  declare readonly reason: 'CLIENT_TOO_OLD';
+}
+/** The shard does not exist. */
+export class UnknownShardError extends QuorateError {
+  static override readonly reason = 'UNKNOWN_SHARD';
+  declare readonly reason: 'UNKNOWN_SHARD';
+}
+/** A revocation is committed, but some shards have not confirmed it. */
+export class ShardsLaggingError extends QuorateError {
+  static override readonly reason = 'SHARDS_LAGGING';
+  declare readonly reason: 'SHARDS_LAGGING';
+}
 /** The node is shutting down. */
 export class ShuttingDownError extends QuorateError {
   static override readonly reason = 'SHUTTING_DOWN';

@@ -1,7 +1,9 @@
 //! `quorate audit`: prints the audit log of administrative operations.
 
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures::future::join_all;
 use quorate_client::Act;
 use serde_json::json;
 
@@ -33,11 +35,36 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let since = args.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok()).map_or(0, ms);
-    let acts = args.options.client()?.cluster().audit(since, args.by.as_deref()).await?;
-    if args.options.output == Format::Json {
-        return acts.iter().try_for_each(|act| {
+    let cluster = args.options.client()?.cluster();
+    let mut shards: BTreeSet<u32> = cluster.status().await?.iter().map(|replica| replica.shard).collect();
+    shards.insert(0);
+    let read = async |id: u32| (id, cluster.shard(id).audit(since, args.by.as_deref()).await);
+    let (mut acts, mut missing) = (Vec::new(), Vec::new());
+    for (id, found) in join_all(shards.iter().copied().map(read)).await {
+        match found {
+            Ok(found) => acts.extend(found.into_iter().map(|act| (id, act))),
+            Err(error) if shards.len() == 1 || error.reason().is_some() => return Err(error.into()),
+            Err(_) => missing.push(id.to_string()),
+        }
+    }
+    acts.sort_by_key(|(_, act)| act.time_ms);
+    print(acts, args.options.output)?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let what = format!(
+        "the events of these shards are missing, because they have no leader: {}",
+        missing.join(", ")
+    );
+    Err(Failure::new(what, "see `quorate shard list`"))
+}
+
+fn print(acts: Vec<(u32, Act)>, format: Format) -> Result<(), Failure> {
+    if format == Format::Json {
+        return acts.iter().try_for_each(|(shard, act)| {
             let Act { number, time_ms, user, token, act, namespace, subject, done } = act;
             print_json(&json!({
+                "shard": shard,
                 "number": number,
                 "at": rfc3339(*time_ms),
                 "user": user,
@@ -50,7 +77,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         });
     }
     let mut out = table(&["AT", "USER", "TOKEN", "ACT", "NAMESPACE", "SUBJECT", ""]);
-    for act in acts {
+    for (_, act) in acts {
         let refused = if act.done { "" } else { "refused" };
         let at = rfc3339(act.time_ms);
         out.add_row([at, act.user, act.token, act.act, act.namespace, act.subject, refused.to_owned()]);

@@ -31,9 +31,13 @@ const HABITS: &[(&[&str], &str)] = &[
     ),
     (
         &["--partitions", "--partition"],
-        "there are no partitions: `quorate queue create --order key` keeps the order of each key",
+        "queues have no partitions: `quorate queue create --order key` keeps the order of each key, and \
+         `quorate namespace create --partitions 1` gives a namespace a shard",
     ),
-    (&["--replication-factor", "--replicas"], "omit it: every node of the cluster stores every queue"),
+    (
+        &["--replication-factor", "--replicas"],
+        "omit it: a queue is stored on every replica of its shard; see `quorate shard list`",
+    ),
     (&["--durable", "--persistent"], "omit it: every queue and every message is durable"),
     (&["--prefetch"], "use `quorate receive --credit`"),
     (

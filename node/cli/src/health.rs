@@ -93,8 +93,9 @@ fn of_replicas(check: Check, replicas: &[ReplicaStatus]) -> Vec<String> {
             }
         }
         Check::Lag => {
-            let committed = there.clone().map(|replica| replica.committed).max().unwrap_or(0);
-            let behind = |one: &ReplicaStatus| committed.saturating_sub(one.applied);
+            let committed =
+                |shard| replicas.iter().filter(|it| it.shard == shard).map(|it| it.committed).max();
+            let behind = |one: &ReplicaStatus| committed(one.shard).unwrap_or(0).saturating_sub(one.applied);
             let lagging = there.filter(|one| behind(one) > LAG_ENTRIES_MAX);
             lagging.map(|one| format!("{} lags by {} entries", one.name, behind(one))).collect()
         }

@@ -36,7 +36,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "amqp",
         ],
     ),
-    ("Cluster", &["cluster", "health", "backup", "inspect", "debug", "bench"]),
+    ("Cluster", &["cluster", "shard", "health", "backup", "inspect", "debug", "bench"]),
     ("Access control", &["login", "user", "token", "grant", "whoami", "can", "audit"]),
     ("Command line", &["context", "completions", "man", "help"]),
 ];

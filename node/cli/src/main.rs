@@ -57,6 +57,7 @@ mod schedule;
 mod secret;
 #[cfg(feature = "node")]
 mod server;
+mod shard;
 mod stat;
 mod stop;
 #[cfg(feature = "node")]
@@ -238,6 +239,9 @@ Examples:
 "
     )]
     Cluster(cluster::Cmd),
+    /// List shards, and move their replicas.
+    #[command(subcommand, after_help = shard::EXAMPLES)]
+    Shard(shard::Cmd),
     /// Verify a backup made by `cluster backup`.
     #[cfg(feature = "node")]
     #[command(subcommand, after_help = backup::EXAMPLES)]
@@ -425,6 +429,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Transact(args) => transact::run(args).await,
         Cmd::Kv(subcommand) => kv::run(subcommand).await,
         Cmd::Stat(args) => stat::run(args).await,
+        Cmd::Shard(subcommand) => shard::run(subcommand).await,
         Cmd::Cluster(subcommand) => cluster::run(subcommand).await,
         #[cfg(feature = "node")]
         Cmd::Backup(subcommand) => backup::run(subcommand).await,

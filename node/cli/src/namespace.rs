@@ -1,13 +1,17 @@
 //! `quorate namespace create|list|show|update|delete`: manages namespaces and their quotas.
 
-use quorate_client::{KeyUsage, Namespace, Namespaces, Quotas};
+use quorate_client::{NamespaceDetails, Namespaces, Quotas};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::options::Options;
-use super::output::{Format, print_json, print_line, print_table};
+use super::output::{Format, print_json, print_line, print_table, warn};
 use super::table::table;
 use super::units::{bytes_for_people, size};
+
+const FIRST_DATA_SHARD: &str = "the cluster now has a data shard. From now on there is no point-in-time recovery, \
+    backups need this release's `quorate` command, and revoking credentials waits for every shard. Older clients \
+    can use only the namespaces in shard 0";
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
@@ -19,8 +23,16 @@ Examples:
     quorate queue create invoices --namespace shop
   Create a namespace with quotas:
     quorate namespace create trial --max-queues 10 --max-bytes 1GiB
+  Create a busy namespace in a data shard, which can move to other nodes:
+    quorate namespace create tracking --partitions 1
 ")]
-    Create(Put),
+    Create {
+        /// Store it in a data shard instead of shard 0. This cannot be changed later.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1))]
+        partitions: Option<u32>,
+        #[command(flatten)]
+        args: Put,
+    },
     /// List the namespaces in which you have permissions, with their usage.
     #[command(after_help = "\
 Examples:
@@ -125,19 +137,29 @@ impl Put {
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::Create(args) => {
+        Cmd::Create { partitions: Some(partitions), args } => {
+            let namespaces = args.options.client()?.namespaces();
+            let shard =
+                namespaces.create_partitioned(&args.name, args.over(Quotas::default()), partitions).await?;
+            args.set_key_quotas(&namespaces).await?;
+            if shard == 1 {
+                warn(FIRST_DATA_SHARD);
+            }
+            match args.options.output {
+                Format::Json => print_json(&json!({ "name": args.name, "shard": shard })),
+                Format::Table => print_line(&format!("created {} in shard {shard}", args.name)),
+            }
+        }
+        Cmd::Create { partitions: None, args } => {
             let namespaces = args.options.client()?.namespaces();
             namespaces.create(&args.name, args.over(Quotas::default())).await?;
             args.set_key_quotas(&namespaces).await?;
             done(&args.name, "created", args.options.output)
         }
-        Cmd::List { options } => {
-            let namespaces = options.client()?.namespaces();
-            show(&namespaces, &namespaces.list().await?, options.output).await
-        }
+        Cmd::List { options } => show(&options.client()?.namespaces().list_details().await?, options.output),
         Cmd::Show(named) => {
             let namespaces = named.options.client()?.namespaces();
-            show(&namespaces, &[namespaces.show(&named.name).await?], named.options.output).await
+            show(&[namespaces.details(&named.name).await?], named.options.output)
         }
         Cmd::Update(args) => {
             let namespaces = args.options.client()?.namespaces();
@@ -153,24 +175,19 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-async fn show(calls: &Namespaces, found: &[Namespace], format: Format) -> Result<(), Failure> {
-    let mut namespaces = Vec::new();
-    for one in found {
-        match calls.key_usage(&one.name).await {
-            Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownNamespace) => {}
-            usage => namespaces.push((one, usage?)),
-        }
-    }
+fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> {
     if format == Format::Json {
-        return namespaces.iter().try_for_each(|(one, keys)| print_json(&to_json(one, keys)));
+        return namespaces.iter().try_for_each(|one| print_json(&to_json(one)));
     }
-    let mut out =
-        table(&["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS"]);
+    let columns =
+        ["NAME", "QUEUES", "SUBSCRIPTIONS", "CONSUMERS", "KEYS", "BYTES", "MSGS/S", "CONNECTIONS", "SHARD"];
+    let shown = columns.len() - usize::from(namespaces.iter().all(|one| one.shard == 0));
+    let mut out = table(&columns[..shown]);
     let of = |has: u64, most: u64| if most == 0 { has.to_string() } else { format!("{has} of {most}") };
     let at_most = |most: u64| if most == 0 { String::new() } else { format!("at most {most}") };
-    for (one, keys) in namespaces {
+    for NamespaceDetails { namespace: one, keys, shard, available, .. } in namespaces {
         let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
-        out.add_row([
+        let mut row = vec![
             one.name.clone(),
             of(one.queues, queues),
             of(one.subscriptions, subscriptions),
@@ -182,22 +199,30 @@ async fn show(calls: &Namespaces, found: &[Namespace], format: Format) -> Result
             },
             at_most(messages_per_second),
             at_most(connections),
-        ]);
+            if *available { shard.to_string() } else { format!("{shard}, unavailable") },
+        ];
+        if !available {
+            row[1..6].fill("?".into());
+        }
+        row.truncate(shown);
+        out.add_row(row);
     }
     print_table(&out)
 }
 
-fn to_json(one: &Namespace, keys: &KeyUsage) -> Value {
+fn to_json(NamespaceDetails { namespace: one, keys, shard, available, .. }: &NamespaceDetails) -> Value {
+    let known = |count: u64| available.then_some(count);
     let Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections } = one.quotas;
     json!({
         "name": one.name,
-        "queues": one.queues,
-        "subscriptions": one.subscriptions,
-        "consumers": one.consumers,
-        "producers": one.producers,
-        "keys": one.keys,
-        "idempotency_keys": keys.idempotency_keys,
-        "bytes": one.bytes,
+        "shard": shard,
+        "queues": known(one.queues),
+        "subscriptions": known(one.subscriptions),
+        "consumers": known(one.consumers),
+        "producers": known(one.producers),
+        "keys": known(one.keys),
+        "idempotency_keys": known(keys.idempotency_keys),
+        "bytes": known(one.bytes),
         "quotas": {
             "queues": queues,
             "subscriptions": subscriptions,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_machine::read::ReadError;
 use quorate_node::offline::Stopped;
 use quorate_node::{Components, Config};
-use quorate_storage::{DataDir, Error};
+use quorate_storage::{DataDir, Error, shard_dirs};
 
 use super::Failure;
 
@@ -16,12 +16,15 @@ pub(super) fn parts() -> Components {
 }
 
 /// Opens it to read from it.
-pub(super) async fn open(path: &Path) -> Result<Stopped, Failure> {
-    let dir = DataDir::open_to_read(path).map_err(|error| match error {
+pub(super) async fn open(path: &Path, shard: u32) -> Result<Stopped, Failure> {
+    if shard != 0 && !shard_dirs::list(path).is_ok_and(|all| all.contains(&shard)) {
+        return Err(Failure::new(format!("{} has no replica of shard {shard}", path.display()), ""));
+    }
+    let dir = DataDir::open_to_read(&shard_dirs::path(path, shard)).map_err(|error| match error {
         Error::InUse { .. } => Failure::new(format!("{} is in use", path.display()), "stop its node first"),
         error => Failure::new(error.to_string(), ""),
     })?;
-    let opened = Stopped::open(&dir, &Config::new("", path), &parts()).await;
+    let opened = Stopped::open_shard(&dir, shard, &Config::new("", path), &parts()).await;
     opened.map_err(|error| Failure::new(error.to_string(), ""))
 }
 

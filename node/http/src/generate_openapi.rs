@@ -15,8 +15,15 @@ use crate::problem::{MEDIA_TYPE, ProblemBody};
 struct Base;
 
 /// Routes that do not belong to a namespace.
-const GLOBAL: [&str; 6] =
-    ["/v1/cluster", "/v1/audit", "/v1/users", "/v1/session", "/v1/namespaces", "/v1/openapi.json"];
+const GLOBAL: [&str; 7] = [
+    "/v1/cluster",
+    "/v1/shards",
+    "/v1/audit",
+    "/v1/users",
+    "/v1/session",
+    "/v1/namespaces",
+    "/v1/openapi.json",
+];
 
 const ERRORS: [(&str, &str); 13] = [
     ("400", "The request is invalid."),
@@ -85,6 +92,7 @@ fn add_parameters(path: &str, operation: &mut Value) {
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path = names.map(|name| {
         let schema = match name {
+            "shard" => json!({ "type": "integer", "format": "int32", "minimum": 1 }),
             "position" => json!({ "type": "integer", "format": "int64", "minimum": 1 }),
             _ => json!({ "type": "string", "minLength": 1 }),
         };

@@ -140,6 +140,7 @@ fn status(reason: Reason) -> StatusCode {
         | Reason::UnknownConsumer
         | Reason::UnknownMember
         | Reason::UnknownUser
+        | Reason::UnknownShard
         | Reason::Unroutable => StatusCode::NOT_FOUND,
         Reason::QueueExists
         | Reason::SubscriptionExists
@@ -161,6 +162,8 @@ fn status(reason: Reason) -> StatusCode {
         | Reason::NeverLeased
         | Reason::QuorumAtRisk
         | Reason::VersionNotRead
+        | Reason::WrongShard
+        | Reason::ClientTooOld
         | Reason::MemberUnfit => StatusCode::CONFLICT,
         Reason::RevisionChanged | Reason::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
         Reason::Overloaded => StatusCode::TOO_MANY_REQUESTS,
@@ -169,7 +172,7 @@ fn status(reason: Reason) -> StatusCode {
         Reason::NotLeader | Reason::NoQuorum | Reason::ShuttingDown | Reason::AccessChanged => {
             StatusCode::SERVICE_UNAVAILABLE
         }
-        Reason::Unknown => StatusCode::GATEWAY_TIMEOUT,
+        Reason::Unknown | Reason::ShardsLagging => StatusCode::GATEWAY_TIMEOUT,
         Reason::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
     }
 }

@@ -5,8 +5,8 @@ use axum::extract::{RawPathParams, RawQuery};
 use axum::response::Response;
 use axum::routing::get;
 use quorate_machine::read::{QueueSummary, Stat};
-use quorate_node::service::Context;
 use quorate_node::service::rates::Rates;
+use quorate_node::service::{Context, FIRST};
 use quorate_terms::names::namespace_of_vhost;
 use quorate_terms::routing::{AMQP_DURABLE_LABEL, AMQP_EXCLUSIVE_LABEL, RABBITMQ_VERSION};
 use regex_lite::RegexBuilder;
@@ -47,18 +47,22 @@ async fn enter(caller: &Caller, vhost: &str) -> Result<Context> {
     Ok(caller.service().admit_another(&caller.context, namespace_of_vhost(vhost).into()).await?)
 }
 
-/// Calls `each` for the visible queues of one virtual host, or of all.
+/// Calls `each` for the visible queues of one virtual host, or of all. Returns false without a
+/// call if those are in several shards.
 async fn walk(
     caller: &Caller,
     vhost: Option<&str>,
     mut each: impl FnMut(&Context, &str, &Stat, Rates),
-) -> Result<()> {
+) -> Result<bool> {
     let (mut names, mut more) = (Vec::from_iter(vhost.map(str::to_owned)), vhost.is_none());
     while more {
         let page;
         (page, more) =
             caller.service().namespaces(&caller.context, names.last().map_or("", |it| it), 0).await?;
-        names.extend(page.into_iter().map(|one| one.name));
+        names.extend(page.iter().map(|one| one.info.name.clone()));
+        if page.iter().any(|one| one.shard != FIRST) {
+            return Ok(false);
+        }
     }
     for name in names {
         let context = enter(caller, &name).await?;
@@ -71,7 +75,7 @@ async fn walk(
         };
         caller.service().summaries(&context, "", visit).await?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// As the gateway counts them: delayed and parked messages wait for no consumer.
@@ -111,17 +115,20 @@ async fn overview(caller: Caller) -> Result<Response> {
         sum.acknowledged += rates.acknowledged;
         sum.failed += rates.failed;
     };
-    walk(&caller, None, add).await?;
-    caller.large(&json!({
+    let has_totals = walk(&caller, None, add).await?;
+    let mut shown = json!({
         "product_name": "Quorate",
         "product_version": env!("CARGO_PKG_VERSION"),
         "rabbitmq_version": RABBITMQ_VERSION,
         "management_version": RABBITMQ_VERSION,
         "cluster_name": "quorate",
-        "object_totals": { "queues": queues, "consumers": consumers },
-        "queue_totals": totals(waiting, leased),
-        "message_stats": message_stats(sum),
-    }))
+    });
+    if has_totals {
+        shown["object_totals"] = json!({ "queues": queues, "consumers": consumers });
+        shown["queue_totals"] = totals(waiting, leased);
+        shown["message_stats"] = message_stats(sum);
+    }
+    caller.large(&shown)
 }
 
 async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQuery) -> Result<Response> {
@@ -142,7 +149,9 @@ async fn list_queues(caller: Caller, path: RawPathParams, RawQuery(query): RawQu
             matching += 1;
         }
     };
-    walk(&caller, parameter(&path, "vhost"), add).await?;
+    if !walk(&caller, parameter(&path, "vhost"), add).await? {
+        return Err(Problem::field("vhost", "is required, because the virtual hosts are in several shards"));
+    }
     match query.page {
         None if matching > size => Err(Problem::field("page", format!("is required for over {size} queues"))),
         None => caller.large(&items),

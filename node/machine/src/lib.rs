@@ -19,6 +19,7 @@
 
 mod acts;
 mod apply;
+pub mod catalogue;
 pub mod check;
 pub mod command;
 pub mod digest;

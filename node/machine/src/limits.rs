@@ -115,3 +115,9 @@ pub const ENTRY_HEAD_BYTES_MAX: usize = 64;
 pub const ENTRY_BYTES_MAX: usize = COMMAND_BYTES_MAX + ENTRY_HEAD_BYTES_MAX;
 
 const _: () = assert!(ENTRY_BYTES_MAX < u32::MAX as usize);
+
+/// Records in one step of copying the catalogue.
+pub const SYNC_RECORDS_MAX: usize = 128;
+
+/// The encoded list of nodes and shards, in bytes.
+pub const LAYOUT_BYTES_MAX: usize = 512 << 10;

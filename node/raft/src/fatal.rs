@@ -82,7 +82,10 @@ impl End {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
             if is_first {
-                tracing::error!("{why}");
+                // The node says what these mean: for a data shard they are routine.
+                if !matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
+                    tracing::error!("{why}");
+                }
                 *first = Some(why);
             }
             is_first

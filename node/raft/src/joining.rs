@@ -39,6 +39,8 @@ pub struct Joiner {
     pub versions: Versions,
     /// Opens connections.
     pub transport: Arc<dyn Transport>,
+    /// The data shard to join, with the id of its Raft group; `None` to join the cluster.
+    pub shard: Option<(u32, Bytes)>,
 }
 
 /// What a new member is told.
@@ -94,7 +96,10 @@ impl Joiner {
                     Err(status) => {
                         let why = status.message().to_owned();
                         if told.get(&addr) != Some(&why) {
-                            tracing::info!("not a member yet: {addr}: {why}");
+                            tracing::info!(
+                                shard = self.shard.as_ref().map(|it| it.0),
+                                "not a member yet: {addr}: {why}"
+                            );
                             told.insert(addr, why);
                         }
                     }
@@ -105,7 +110,10 @@ impl Joiner {
     }
 
     async fn ask(&self, addr: &str) -> Result<wire::JoinResponse, tonic::Status> {
+        let (shard, cluster_id) = self.shard.clone().unwrap_or_default();
         let request = wire::JoinRequest {
+            shard,
+            cluster_id,
             name: self.name.clone(),
             incarnation: Bytes::copy_from_slice(&self.incarnation),
             peer_addr: self.peer_addr.clone(),

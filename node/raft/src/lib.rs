@@ -9,6 +9,7 @@ mod addresses;
 mod arriving;
 mod clocks;
 mod digest_check;
+pub mod directory;
 mod disk_health;
 mod disk_policy;
 mod error;

@@ -223,7 +223,7 @@ impl Network {
 
 impl Connection {
     fn route(&self) -> Option<wire::Route> {
-        Some(self.shared.me.route(self.target, self.shared.shard))
+        Some(self.shared.me.route(self.target))
     }
 
     /// A call under its deadline.
@@ -304,7 +304,8 @@ impl Connection {
             }
             Err(e) => {
                 if !matches!(e, peers::HelloError::Silent { .. }) && self.problem.is_news(&e.to_string()) {
-                    tracing::error!("cannot replicate to {}, retrying: {e}", self.peer.name);
+                    let shard = Some(self.shared.shard).filter(|id| *id != 0);
+                    tracing::error!(shard, "cannot replicate to {}, retrying: {e}", self.peer.name);
                 }
                 Err(Unreachable::new(&e))
             }

@@ -62,17 +62,19 @@ pub struct Me {
     pub versions: Versions,
     /// Where it is reached.
     pub place: Place,
+    /// The shard in which it has this identity.
+    pub shard: u32,
 }
 
 impl Me {
     /// Addresses a request to a peer.
-    pub fn route(&self, to: u64, shard: u32) -> wire::Route {
+    pub fn route(&self, to: u64) -> wire::Route {
         wire::Route {
             cluster_id: Bytes::copy_from_slice(&self.cluster_id),
             from: self.node_id,
             from_incarnation: Bytes::copy_from_slice(&self.incarnation),
             to,
-            shard,
+            shard: self.shard,
         }
     }
 
@@ -81,6 +83,7 @@ impl Me {
         wire::HelloRequest {
             versions: Some(versions_to_wire(self.versions)),
             active_version,
+            shard: self.shard,
             joined_at: self.joined_at,
             name: self.name.clone(),
             cluster_id: Bytes::copy_from_slice(&self.cluster_id),
@@ -103,12 +106,19 @@ pub(crate) fn client_of(
     transport: &Arc<dyn Transport>,
     addr: Arc<dyn Fn() -> String + Send + Sync>,
 ) -> PeerClient<Channel> {
+    PeerClient::new(channel(transport, addr))
+        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
+}
+
+/// A connection to another node's peer port, which is opened at the first call and again after a failure.
+pub fn channel(transport: &Arc<dyn Transport>, addr: Arc<dyn Fn() -> String + Send + Sync>) -> Channel {
     let transport = transport.clone();
     let connector = tower::service_fn(move |_: http::Uri| {
         let connecting = transport.connect(addr());
         async move { connecting.await.map(TokioIo::new) }
     });
-    let channel = Endpoint::from_static("http://peer")
+    Endpoint::from_static("http://peer")
         .connect_timeout(HELLO_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -116,10 +126,7 @@ pub(crate) fn client_of(
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
-        .connect_with_connector_lazy(connector);
-    PeerClient::new(channel)
-        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
+        .connect_with_connector_lazy(connector)
 }
 
 /// What a node says of itself.

@@ -34,6 +34,8 @@ pub struct Survivor {
     pub note: RecordAudit,
     /// Its wall clock, in milliseconds since 1970.
     pub wall_ms: u64,
+    /// Commands that follow the start of the epoch, in the same entry.
+    pub then: Vec<Op>,
 }
 
 /// Makes this node the only member, with the log that it has. The replica must not run, and the state must
@@ -85,11 +87,12 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let above = members.membership().nodes().map(|(id, _)| *id).fold(survivor.id, u64::max);
     let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
     let numbers_from = if planted(Bug::LostNumbersReused) { 1 } else { numbers_from };
-    let commands = vec![
+    let mut commands = vec![
         Op::BeginEpoch(BeginEpoch { numbers_from }).into(),
         Command { by: Some(Actor::default()), ..Op::RecordAudit(survivor.note.clone()).into() },
         Op::GiveNodeIds(GiveNodeIds { above, count: IDS_LOST_MAX }).into(),
     ];
+    commands.extend(survivor.then.iter().cloned().map(Command::from));
     let format_version = read::active_version(&rows).map_err(stopped)?;
     Ok(Batch { format_version, ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands) })
 }

@@ -75,8 +75,6 @@ pub enum NotDone {
 pub struct Parts {
     /// This node.
     pub me: Me,
-    /// The shard.
-    pub shard: u32,
     /// Times and sizes.
     pub settings: Settings,
     /// Its log.
@@ -209,6 +207,11 @@ impl Replica {
     /// The id of this node.
     pub fn node_id(&self) -> u64 {
         self.0.me.node_id
+    }
+
+    /// This node's identity in the shard.
+    pub fn me(&self) -> &Me {
+        &self.0.me
     }
 
     /// Who leads; the receiver sees every change.

@@ -3,8 +3,8 @@
 mod convert;
 mod in_batches;
 mod low_disk_pause;
+mod seats;
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,30 +13,29 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::async_runtime::watch::WatchReceiver as _;
-use parking_lot::RwLock;
 use prost::Message as _;
 use quorate_machine::Versions;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::append_response::Result as Answer;
 use quorate_proto::peer::v1::peer_server::{Peer, PeerServer};
 use quorate_proto::peer::v1::snapshot_request::Part;
-use quorate_simpoint::{Bug, buggify, planted};
+use quorate_simpoint::buggify;
 use quorate_terms::limits::FRAME_BYTES_MAX;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::addresses::Place;
-use crate::peers::{CONNECTION_WINDOW_BYTES, Me, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
+use crate::peers::{CONNECTION_WINDOW_BYTES, PEER_MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::replica::Replica;
 use crate::reports::report_to_wire;
-use crate::state_machine::Raft;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot, unanswered};
 use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
 use in_batches::InBatches;
 use low_disk_pause::LowDiskPause;
+use seats::{Seat, Shared};
 
 /// What the peer API answers from. It serves from the moment the node starts: a node without an identity says
 /// so, which is how a cluster forms.
@@ -54,14 +53,6 @@ pub struct LocalNode {
     pub place: Place,
     /// What its program reads and writes.
     pub versions: Versions,
-}
-
-struct Shared {
-    node: LocalNode,
-    me: RwLock<Option<Me>>,
-    replicas: RwLock<BTreeMap<u32, Replica>>,
-    adoptions: mpsc::Sender<wire::AdoptRequest>,
-    joins: mpsc::Sender<Join>,
 }
 
 /// A new node that asks for membership. Dropping `answer` tells it to ask again.
@@ -99,94 +90,26 @@ pub enum NotJoined {
 }
 
 impl PeerApi {
-    /// An API for a node that has a name and a data directory. `me` is `None` only if that directory is new:
-    /// the others found a cluster on that word. Adoptions by the node that forms the cluster arrive at
-    /// `adoptions`, and new nodes that ask for membership at `joins`.
-    pub fn new(
-        node: LocalNode,
-        me: Option<Me>,
-        adoptions: mpsc::Sender<wire::AdoptRequest>,
-        joins: mpsc::Sender<Join>,
-    ) -> Self {
-        let (me, replicas) = (RwLock::new(me), RwLock::default());
-        Self(Arc::new(Shared { node, me, replicas, adoptions, joins }))
-    }
-
-    /// From now on the node is a member.
-    pub fn set_identity(&self, me: Me) {
-        *self.0.me.write() = Some(me);
-    }
-
-    /// From now on the shard is served.
-    pub fn add_replica(&self, shard: u32, replica: Replica) {
-        self.0.replicas.write().insert(shard, replica);
-    }
-
-    /// Lets go of the replicas, so that they can be shut down.
-    pub fn clear(&self) {
-        self.0.replicas.write().clear();
-    }
-
     /// The gRPC service.
     pub fn into_service(self) -> PeerServer<Self> {
         PeerServer::new(self)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
+}
 
-    /// The replica that a request is meant for, if it is meant for this node at all.
-    fn replica(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
-        let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
-        let me = self.0.me.read();
-        let me = me.as_ref().ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
-        if route.cluster_id.as_ref() != me.cluster_id || route.to != me.node_id {
-            let to = route.to;
-            return Err(Status::failed_precondition(format!(
-                "the request for node {to} reached the wrong node or cluster; this is {} (id {})",
-                me.name, me.node_id
-            )));
-        }
-        let replicas = self.0.replicas.read();
-        let replica = replicas.get(&route.shard);
-        let replica = replica.ok_or_else(|| Status::unavailable("the shard is not available here yet"))?;
-        match replica.incarnation_of(route.from) {
-            Some(known) if known != route.from_incarnation.as_ref() && !planted(Bug::AmnesiaAccepted) => {
-                Err(Status::failed_precondition(
-                    "the sender lost its data: its data directory is not the member's",
-                ))
-            }
-            _ => Ok(replica.clone()),
-        }
-    }
+/// Whether the asking node, which was a member, is none any more. An id that has left never comes back.
+fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
+    let (index, members) = replica.applied_membership();
+    index >= asking.joined_at && !members.is_empty() && !members.contains(&asking.node_id)
+}
 
-    /// Whether the asking node, which was a member, is none any more. An id that has left never comes back.
-    fn has_removed(&self, asking: &wire::HelloRequest) -> bool {
-        let me = self.0.me.read();
-        let of_this_cluster = me.as_ref().is_some_and(|me| me.cluster_id == asking.cluster_id.as_ref());
-        let replicas = self.0.replicas.read();
-        let Some(replica) = replicas.get(&0).filter(|_| of_this_cluster) else { return false };
-        let (index, members) = replica.applied_membership();
-        index >= asking.joined_at && !members.is_empty() && !members.contains(&asking.node_id)
-    }
-
-    /// A leader says which version is active, and this program does not read it: it must not take part any
-    /// more.
-    fn leave_if_unfit(&self, asking: &wire::HelloRequest) {
-        if asking.active_version == 0 || self.0.node.versions.read(asking.active_version) {
-            return;
-        }
-        let of_this_cluster =
-            self.0.me.read().as_ref().is_some_and(|me| me.cluster_id == asking.cluster_id.as_ref());
-        for replica in self.0.replicas.read().values().filter(|_| of_this_cluster) {
-            if replica.incarnation_of(asking.node_id).is_some_and(|known| known == asking.incarnation[..]) {
-                // What it returns is said at the gate.
-                let _ = replica.gate().check(asking.active_version, "the cluster's data");
-            }
-        }
-    }
-
-    fn raft(&self, route: Option<wire::Route>) -> Result<Raft, Status> {
-        Ok(self.replica(route)?.raft().clone())
+/// Ends the replica if a leader names an active version that this program does not read.
+fn leave_if_unfit(replica: &Replica, asking: &wire::HelloRequest) {
+    let is_member = replica.incarnation_of(asking.node_id).is_some_and(|it| it == asking.incarnation[..]);
+    if asking.active_version != 0 && is_member {
+        // What it returns is said at the gate.
+        let _ = replica.gate().check(asking.active_version, "the cluster's data");
     }
 }
 
@@ -214,26 +137,24 @@ impl Peer for PeerApi {
         request: Request<wire::HelloRequest>,
     ) -> Result<Response<wire::HelloResponse>, Status> {
         let request = request.into_inner();
-        self.leave_if_unfit(&request);
-        let removed = self.has_removed(&request);
-        let me = self.0.me.read().clone();
-        let replicas = self.0.replicas.read();
-        if let Some(replica) = replicas.get(&0)
-            && me.as_ref().is_some_and(|me| me.cluster_id == request.cluster_id.as_ref())
-        {
+        let Seat { incarnation, me, replica, .. } = self.seat(request.shard)?;
+        let mut removed = false;
+        if let Some(replica) = replica.as_ref().filter(|it| it.me().cluster_id == request.cluster_id[..]) {
+            leave_if_unfit(replica, &request);
+            removed = has_removed(replica, &request);
             let place = Place { peer_addr: request.peer_addr, client_addr: request.client_addr };
             replica.claim(request.node_id, &request.incarnation, place);
             replica.beat_now();
         }
         let tails =
-            replicas.iter().map(|(shard, r)| wire::ShardTail { shard: *shard, last: r.durable_tail() });
+            replica.iter().map(|it| wire::ShardTail { shard: request.shard, last: it.durable_tail() });
         Ok(Response::new(wire::HelloResponse {
             name: self.0.node.name.clone(),
             cluster_id: me.as_ref().map_or_else(Bytes::new, |me| Bytes::copy_from_slice(&me.cluster_id)),
             node_id: me.map_or(0, |me| me.node_id),
-            incarnation: Bytes::copy_from_slice(&self.0.node.incarnation),
+            incarnation: Bytes::copy_from_slice(&incarnation),
             tails: tails.collect(),
-            members: replicas.get(&0).map(Replica::members).unwrap_or_default(),
+            members: replica.as_ref().map(Replica::members).unwrap_or_default(),
             client_addr: self.0.node.place.client_addr.clone(),
             peer_addr: self.0.node.place.peer_addr.clone(),
             removed,
@@ -249,7 +170,7 @@ impl Peer for PeerApi {
         if request.incarnation.as_ref() != self.0.node.incarnation {
             return Err(Status::failed_precondition("the identity assignment is for another data directory"));
         }
-        if let Some(me) = self.0.me.read().as_ref() {
+        if let Some(me) = self.seat(0)?.me {
             let same = me.cluster_id == request.cluster_id.as_ref() && me.node_id == request.node_id;
             let refusal = || Status::already_exists("this node is a member of another cluster");
             return if same { Ok(Response::new(wire::AdoptResponse {})) } else { Err(refusal()) };
@@ -266,12 +187,14 @@ impl Peer for PeerApi {
         &self,
         request: Request<wire::JoinRequest>,
     ) -> Result<Response<wire::JoinResponse>, Status> {
-        let me = self.0.me.read().clone();
+        let request = request.into_inner();
+        let Seat { me, joins, .. } = self.seat(request.shard)?;
+        let me = me.filter(|me| me.shard == 0 || me.cluster_id == request.cluster_id[..]);
         let me = me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?;
-        let new = new_node(request.into_inner())?;
+        let new = new_node(request)?;
         let (answer, answered) = oneshot::channel();
         let join = Join { new, answer };
-        self.0.joins.try_send(join).map_err(|_| Status::unavailable("membership change in progress"))?;
+        joins.try_send(join).map_err(|_| Status::unavailable("membership change in progress"))?;
         let answer = answered.await.map_err(|_| Status::unavailable("this node is stopping"))?;
         let mut response = wire::JoinResponse::default();
         match answer {
@@ -422,7 +345,7 @@ impl Peer for PeerApi {
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let mut request = request.into_inner();
-        let raft = self.raft(request.route.take())?;
+        let raft = self.replica(request.route.take())?.raft().clone();
         let vote = request.vote.map(vote_from_wire).ok_or_else(|| incomplete("vote"))?;
         let request =
             TransferLeaderRequest::<Types>::new(vote, request.to, request.last.map(log_id_from_wire));
@@ -436,10 +359,11 @@ impl Peer for PeerApi {
         &self,
         request: Request<wire::PeerStatusRequest>,
     ) -> Result<Response<wire::PeerStatusResponse>, Status> {
-        let mut route = request.into_inner().route.ok_or_else(|| incomplete("route"))?;
-        route.shard = 0;
-        self.replica(Some(route))?;
-        let replicas: Vec<Replica> = self.0.replicas.read().values().cloned().collect();
+        let route = request.into_inner().route.ok_or_else(|| incomplete("route"))?;
+        let replicas = match route.shard {
+            0 => self.check_node(route).map(|()| self.replicas())?,
+            _ => vec![self.replica(Some(route))?],
+        };
         let replicas = replicas.iter().map(Replica::status).collect::<Result<_, _>>();
         Ok(Response::new(wire::PeerStatusResponse { replicas: replicas.map_err(fatal)? }))
     }
@@ -449,7 +373,8 @@ impl Peer for PeerApi {
         request: Request<wire::PeerDrainRequest>,
     ) -> Result<Response<wire::PeerDrainResponse>, Status> {
         let wire::PeerDrainRequest { route, drained } = request.into_inner();
-        self.replica(route)?.drain(drained).await;
+        self.check_node(route.ok_or_else(|| incomplete("route"))?)?;
+        self.drain_all(drained).await;
         Ok(Response::new(wire::PeerDrainResponse {}))
     }
 

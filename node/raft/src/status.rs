@@ -13,6 +13,10 @@ use crate::transport::Transport;
 pub struct ReplicaStatus {
     /// Of which shard.
     pub shard: u32,
+    /// Its member id there; 0 if its node's release does not say.
+    pub id: u64,
+    /// Whether it votes there, as far as it knows.
+    pub voter: bool,
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
     /// The term that it is in.
@@ -58,6 +62,8 @@ impl From<wire::PeerReplica> for ReplicaStatus {
         let report = replica.report.unwrap_or_default();
         Self {
             shard: replica.shard,
+            id: replica.id,
+            voter: replica.voter,
             role: replica.role,
             term: replica.term,
             last: replica.last,
@@ -81,7 +87,7 @@ impl From<wire::PeerReplica> for ReplicaStatus {
     }
 }
 
-/// Asks another member for its replicas.
+/// Asks another member for its replica. A member of shard 0, or a data node, lists all its replicas.
 ///
 /// # Errors
 /// Why it gave no answer within the deadline, in words.
@@ -89,11 +95,10 @@ pub async fn fetch_status(
     transport: &Arc<dyn Transport>,
     me: &Me,
     (id, peer_addr): (u64, &str),
-    shard: u32,
     deadline: Duration,
 ) -> Result<Vec<ReplicaStatus>, String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerStatusRequest { route: Some(me.route(id, shard)) };
+    let request = wire::PeerStatusRequest { route: Some(me.route(id)) };
     let answer = tokio::time::timeout(deadline, client.status(request)).await;
     let answer = answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(answer.into_inner().replicas.into_iter().map(ReplicaStatus::from).collect())
@@ -112,7 +117,7 @@ pub async fn ask_to_drain(
     deadline: Duration,
 ) -> Result<(), String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerDrainRequest { route: Some(me.route(id, 0)), drained };
+    let request = wire::PeerDrainRequest { route: Some(me.route(id)), drained };
     let answer = tokio::time::timeout(deadline, client.drain(request)).await;
     answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(())
@@ -129,7 +134,7 @@ pub async fn ask_to_recover(
     deadline: Duration,
 ) -> Result<(), String> {
     let mut client = peers::client(transport, peer_addr);
-    let request = wire::PeerRecoverRequest { route: Some(me.route(id, 0)) };
+    let request = wire::PeerRecoverRequest { route: Some(me.route(id)) };
     let answer = tokio::time::timeout(deadline, client.recover(request)).await;
     answer.map_err(|_| "request timed out")?.map_err(|s| s.message().to_owned())?;
     Ok(())

@@ -72,7 +72,7 @@ pub async fn ask_for_upkeep(
         Work::Compact => (false, 0),
         Work::Scrub { bytes_per_second } => (true, bytes_per_second),
     };
-    let request = wire::UpkeepRequest { route: Some(me.route(member, 0)), id, scrubs, bytes_per_second };
+    let request = wire::UpkeepRequest { route: Some(me.route(member)), id, scrubs, bytes_per_second };
     let mut client = peers::client(transport, peer_addr);
     let silent =
         |why: &str| format!("is unreachable ({why}); if it found corruption, its log has the location");

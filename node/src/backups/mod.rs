@@ -72,7 +72,7 @@ impl Schedule {
     /// Returns the time until the next check.
     async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
         let context = service.admit_node(String::new()).map_err(message)?;
-        let prefix = format!("{}-", hex(&service.members(&context).map_err(message)?.cluster_id));
+        let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
         // One object with an odd name can fail a listing, and that must not stop the backups.
         let names = self.store.list().await.unwrap_or_else(|error| {
             tracing::warn!("failed to list the backups; backing up now, and deleting none: {error}");

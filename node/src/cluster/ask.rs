@@ -16,6 +16,7 @@ use quorate_raft::peers;
 use tokio::time::Instant;
 
 use super::parts::Parts;
+use crate::shards::FIRST;
 
 /// How often one member is asked.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +48,7 @@ impl Ask {
         let mut others: BTreeSet<String> = members.map(|member| member.peer.peer_addr).collect();
         if others.is_empty() || is_lost {
             // Perhaps it was removed before it heard of any member.
-            others.extend(parts.seeds.iter().cloned());
+            others.extend(parts.directory.seeds(me.shard));
             others.append(&mut self.heard);
             others.remove(&me.place.peer_addr);
         }
@@ -61,11 +62,13 @@ impl Ask {
         });
         for (addr, account) in join_all(asked).await.into_iter().flatten() {
             if account.removed {
-                tracing::error!(
-                    "{addr} reports that this node, {} (id {}), was removed",
-                    me.name,
-                    me.node_id
-                );
+                if me.shard == FIRST {
+                    tracing::error!(
+                        "{addr} reports that this node, {} (id {}), was removed",
+                        me.name,
+                        me.node_id
+                    );
+                }
                 return replica.end_as_removed();
             }
             replica.claim(account.node_id, &account.incarnation, account.place);

@@ -36,9 +36,10 @@ async fn committed(me: &Me, replica: &Replica, transport: &Arc<dyn Transport>) -
         let members = replica.members();
         if let Some(leader) = members.iter().find(|member| Some(member.id) == led.leader) {
             let to = (leader.id, leader.peer_addr.as_str());
-            let account = fetch_status(transport, me, to, 0, ANSWER_TIMEOUT).await.unwrap_or_default();
+            let account = fetch_status(transport, me, to, ANSWER_TIMEOUT).await.unwrap_or_default();
             // Whoever leads no more does not know how far the others are.
-            if let Some(replica) = account.into_iter().find(|replica| replica.role == "leader") {
+            if let Some(replica) = account.into_iter().find(|it| it.shard == me.shard && it.role == "leader")
+            {
                 return Some(replica.committed);
             }
         }

@@ -1,20 +1,30 @@
-//! Handles join requests: validates a new node and adds it as a learner (a non-voting member).
+//! Handles join requests: validates a new node and adds it as a learner (a non-voting member), or as a data
+//! node if shard 0 is full.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use quorate_machine::command::{GiveNodeIds, Op};
+use quorate_machine::command::{GiveNodeIds, Layout, NodeEntry, Op};
+use quorate_machine::read;
 use quorate_machine::reply::Reply;
-use quorate_raft::service::{Joined, NotJoined};
+use quorate_machine::versions::OUTBOXES;
+use quorate_raft::service::{Join, Joined, NotJoined};
 use quorate_raft::types::Peer;
 use quorate_raft::{Member, Membership, NotChanged, peers};
 use quorate_simpoint::{Bug, planted};
+use quorate_storage::identity::DATA_NODE;
 use quorate_terms::limits::NODE_NAME_BYTES_MAX;
 
+use super::directory::{CatalogueError, Directory, entry_of, peer_of};
+use super::members::Inbox;
 use super::parts::{Parts, not_changed};
+use super::wanted::Wanted;
 use crate::config::split_addr;
+use crate::shards::FIRST;
 
 /// A host's name has at most 253 bytes (RFC 1035), and a port 5 digits.
 const ADDR_BYTES_MAX: usize = 253 + 1 + 5;
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Parts {
     /// Answers a new node that asks for membership.
@@ -43,7 +53,16 @@ impl Parts {
             // Its answer was lost.
             return Ok(Ok(Joined::Member { id: known.id, joined_at: membership.index() }));
         }
-        for Member { id, peer } in membership.named(&new.name) {
+        let is_wanted = || Wanted::of(&self.replica, &membership).is_some_and(|it| it.has(&new.name));
+        if self.me.shard != FIRST && !is_wanted() {
+            return Ok(Err(NotJoined::Later("the shard's catalogue does not list the node yet".into())));
+        }
+        let data_nodes = self.data_nodes().await?;
+        if let Some(known) = data_nodes.iter().find(|node| node.peer.incarnation == new.incarnation) {
+            return Ok(Ok(Joined::Member { id: known.id, joined_at: DATA_NODE }));
+        }
+        let same_data_node = data_nodes.iter().find(|node| node.peer.name == new.name);
+        for Member { id, peer } in membership.named(&new.name).chain(same_data_node) {
             if self.is_there(peer).await {
                 return Ok(Err(NotJoined::Refused(format!(
                     "node name {} is already in use by a running member (id {id}) at {}; choose a different \
@@ -68,9 +87,48 @@ impl Parts {
         if let Some(unfit) = self.unfit(&new) {
             return Ok(Err(unfit));
         }
+        if same_data_node.is_some() || self.is_full(&membership, &new.name) {
+            return Ok(self.add_data_node(id, &new).await);
+        }
         tracing::info!("adding {} at {} as a new member with id {id}", new.name, new.peer_addr);
         let joined_at = self.replica.add_learner(Member { id, peer: new }, gone, &membership).await?;
         Ok(Ok(Joined::Member { id, joined_at }))
+    }
+
+    /// The cluster's data nodes, if this is shard 0 and has any.
+    pub(super) async fn data_nodes(&self) -> Result<Vec<Member>, NotChanged> {
+        if self.me.shard != FIRST || self.replica.written_version() < OUTBOXES {
+            return Ok(Vec::new());
+        }
+        self.replica.read_barrier(BARRIER_TIMEOUT).await.map_err(not_changed)?;
+        let layout =
+            read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))?;
+        let data_nodes = layout.nodes.iter().filter(|node| node.is_data_node);
+        Ok(data_nodes.map(|node| Member { id: node.id, peer: peer_of(node) }).collect())
+    }
+
+    /// Whether shard 0 has no place for a member of this name.
+    fn is_full(&self, membership: &Membership, name: &str) -> bool {
+        let names: BTreeSet<&str> = membership.members.iter().map(|it| it.peer.name.as_str()).collect();
+        let most = self.directory.settings().voters_max;
+        self.me.shard == FIRST && most > 0 && names.len() >= most && !names.contains(name)
+    }
+
+    async fn add_data_node(&self, id: u64, new: &Peer) -> Result<Joined, NotJoined> {
+        let add = |layout: &mut Layout| {
+            layout.put_node(NodeEntry { is_data_node: true, ..entry_of(id, new) });
+            Ok(())
+        };
+        match self.directory.edit(add).await {
+            Ok(()) => {
+                tracing::info!("added {} at {} as a data node with id {id}", new.name, new.peer_addr);
+                Ok(Joined::Member { id, joined_at: DATA_NODE })
+            }
+            Err(CatalogueError::NeedsUpgrade) => Err(NotJoined::Later(
+                "data nodes need format version 6: run `quorate cluster upgrade finalize`".into(),
+            )),
+            Err(_) => Err(NotJoined::Later("the catalogue cannot be changed at the moment".into())),
+        }
     }
 
     /// Why a node cannot be a member whose program does not read what is written.
@@ -120,6 +178,14 @@ impl Parts {
             Ok(Err(refusal)) => Err(NotChanged::Busy(refusal.to_string())),
             Err(e) => Err(not_changed(e)),
         }
+    }
+}
+
+/// A data node sends those who ask it for membership to shard 0.
+pub async fn redirect_joins(directory: Directory, mut inbox: Inbox) {
+    while let Some(Join { answer, .. }) = inbox.joins.recv().await {
+        let host = directory.find_host(FIRST).await;
+        let _ = answer.send(Ok(Joined::Elsewhere(host.map(|host| host.peer_addr))));
     }
 }
 

@@ -5,18 +5,25 @@
 //! changed addresses and versions (`describe`). Between these steps it handles joins (`join`), removals
 //! (`remove`) and upgrades of the active version (`versions`). Other nodes periodically check that they are
 //! still members (`ask`), and a restarted node reports when it has caught up (`catch_up`).
+//!
+//! Each shard has such a task. That of a data shard follows the catalogue (`wanted`), which the [`directory`]
+//! spreads and the [`planner`] changes.
 
 mod ask;
 mod catch_up;
 mod describe;
+pub mod directory;
 mod join;
 mod members;
 mod parts;
+pub mod planner;
 mod promote;
 mod remove;
 mod versions;
+mod wanted;
 
 pub use catch_up::caught_up;
+pub use join::redirect_joins;
 pub use members::{Inbox, Members, RaiseError, RemoveError, channel};
 pub use parts::Parts;
 
@@ -24,7 +31,9 @@ use std::time::Duration;
 
 use quorate_raft::service::Join;
 use tokio::task::JoinHandle;
+use tracing::Instrument as _;
 
+use crate::shards::FIRST;
 use ask::Ask;
 use promote::Rounds;
 
@@ -33,13 +42,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts the task.
 pub fn start(parts: Parts, inbox: Inbox) -> JoinHandle<()> {
-    let stop = parts.stop.clone();
+    let (stop, shard) = (parts.stop.clone(), parts.me.shard);
+    let span = if shard == FIRST { tracing::Span::none() } else { tracing::info_span!("shard", id = shard) };
     let task = Task { parts, rounds: Rounds::default(), ask: Ask::default() };
+    let running = task.run(inbox).instrument(span);
     tokio::spawn(async move {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = task.run(inbox) => {}
+            () = running => {}
         }
     })
 }

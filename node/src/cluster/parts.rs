@@ -8,20 +8,21 @@ use quorate_raft::transport::Transport;
 use quorate_raft::{Membership, NotChanged, NotDone, Replica};
 use tokio_util::sync::CancellationToken;
 
+use super::directory::Directory;
 use crate::shards::proposal::{LeaderTime, Proposer};
 
 /// What the task works with.
 pub struct Parts {
     /// Who this node is.
     pub me: Me,
-    /// The shard whose members are the cluster's.
+    /// The shard whose members it changes.
     pub replica: Replica,
     /// Gives out ids.
     pub proposer: Proposer,
     /// What time it is there.
     pub time: Arc<LeaderTime>,
-    /// Peer addresses that the node was started with.
-    pub seeds: Vec<String>,
+    /// Knows the cluster's other nodes.
+    pub directory: Directory,
     /// Opens connections to new members.
     pub transport: Arc<dyn Transport>,
     /// Ends the task.

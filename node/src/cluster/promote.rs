@@ -11,6 +11,8 @@ use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
 use super::parts::Parts;
+use super::wanted::Wanted;
+use crate::shards::FIRST;
 
 /// A round that takes no longer than this is short.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -66,14 +68,24 @@ impl Rounds {
             }
             return;
         }
-        let leftovers = membership.leftovers();
+        let wanted = Wanted::of(&parts.replica, &membership);
+        if wanted.is_none() && parts.me.shard != FIRST {
+            return;
+        }
+        let mut leftovers = membership.leftovers();
+        leftovers.extend(wanted.iter().flat_map(|wanted| wanted.surplus(&membership, false)));
         if membership.committed && !leftovers.is_empty() {
             match parts.replica.drop_learners(leftovers.clone(), &membership).await {
-                Ok(()) => tracing::info!("removed learners {leftovers:?}: replaced by newer members"),
+                Ok(()) => tracing::info!("removed learners {leftovers:?}: they were replaced"),
                 Err(e) => {
                     tracing::info!("failed to remove replaced learners {leftovers:?}: {e}")
                 }
             }
+            return;
+        }
+        if let Some(wanted) = wanted.as_ref().filter(|_| membership.committed)
+            && parts.drop_surplus(wanted, &membership).await
+        {
             return;
         }
         let new: Vec<u64> = membership.learners().map(|member| member.id).collect();
@@ -82,18 +94,23 @@ impl Rounds {
         if membership.committed
             && let Some(id) = self.caught_up(now, &new, last, |id| replica.matched(id))
         {
-            parts.give_vote(id, &membership).await;
+            parts.give_vote(id, &membership, wanted).await;
         }
     }
 }
 
 impl Parts {
-    /// Whoever had its name is gone for good and leaves in the same step.
-    async fn give_vote(&self, id: u64, membership: &Membership) {
+    /// The voter that it replaces leaves in the same step: one of its name, or one whose replica moves.
+    async fn give_vote(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else { return };
         let name = &new.peer.name;
         let mut voters = membership.target();
-        let former: Vec<u64> = membership.named(name).map(|m| m.id).filter(|other| *other != id).collect();
+        let mut former: Vec<u64> =
+            membership.named(name).map(|m| m.id).filter(|other| *other != id).collect();
+        if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
+            // A leader that is to go hands over afterwards.
+            former.extend(wanted.surplus(membership, true).into_iter().find(|id| *id != self.me.node_id));
+        }
         let without_vote = former.iter().copied().filter(|id| !membership.is_voter(*id)).collect();
         voters.retain(|voter| planted(Bug::FormerKeepsItsVote) || !former.contains(voter));
         voters.insert(id);

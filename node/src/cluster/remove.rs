@@ -36,7 +36,7 @@ impl Parts {
     }
 
     /// Asks everybody who would be left: what was heard a moment ago says nothing of who died since.
-    async fn check_quorum(
+    pub(super) async fn check_quorum(
         &self,
         name: &str,
         rest: &BTreeSet<u64>,

@@ -50,15 +50,19 @@ impl Parts {
         }
     }
 
-    /// Asks every member which versions it reads. Returns the version to raise to.
+    /// Asks every member and data node which versions it reads. Returns the version to raise to.
     async fn check(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
-        let asked = membership.members.iter().map(|member| self.ask_versions(member));
+        let mut nodes = membership.members.clone();
+        if !planted(Bug::FinalizeSkipsDataNode) {
+            nodes.extend(self.data_nodes().await?);
+        }
+        let asked = nodes.iter().map(|member| self.ask_versions(member));
         let answers = futures::future::join_all(asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let to = match to {
             0 => answers.iter().map(Versions::highest).min().unwrap_or(0),
             to => to,
         };
-        let unfit = membership.members.iter().zip(&answers).find(|(_, versions)| !versions.read(to));
+        let unfit = nodes.iter().zip(&answers).find(|(_, versions)| !versions.read(to));
         match unfit {
             Some((Member { id, peer }, versions)) => {
                 Err(RaiseError::NotRead { name: peer.name.clone(), id: *id, versions: *versions, to })

@@ -2,6 +2,7 @@
 //! encodes responses.
 
 mod credentials;
+pub mod directory;
 pub mod forward;
 pub mod grpc;
 pub mod http;

@@ -37,7 +37,7 @@ pub async fn convert(
     config.check()?;
     let old = newest(from, allow_minority)?;
     let dir = DataDir::open_to_restore(&config.data_dir)?;
-    let node = restore::begin(&dir, parts.random.id(), config, parts).await?;
+    let node = restore::begin(&dir, (crate::shards::FIRST, parts.random.id()), config, parts).await?;
     let done = fill(&node, parts, &old).await;
     node.close().await;
     let restored = done?;
@@ -78,7 +78,10 @@ fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartErr
 
 async fn fill(node: &Stopped, parts: &Components, old: &LegacyNode) -> Result<Restored, StartError> {
     let rows = old.backup()?.map(|bytes| bytes.map_err(|error| error.to_string()));
-    let backup = restore::install(node, parts, stream::iter(rows), None).await?;
+    let mut sections = restore::Sections::new(stream::iter(rows));
+    let head = sections.head().await?;
+    sections.install(node, parts, &head).await?;
+    let backup = sections.end().await?;
     // All changes count as one empty entry. It is purged, so that other nodes get a snapshot instead.
     let id = LogId { index: backup.head.last.index + 1, ..backup.head.last };
     node.log.append(vec![Record { id, kind: Kind::Blank, payload: Bytes::new() }], Box::new(drop))?;
@@ -94,7 +97,7 @@ async fn fill(node: &Stopped, parts: &Components, old: &LegacyNode) -> Result<Re
     };
     node.state.flush().await?;
     node.log.purge(id)?;
-    restore::finish(node, parts, backup, (old.last.index, time_ms)).await
+    restore::finish(node, parts, backup, (old.last.index, time_ms), Vec::new()).await
 }
 
 /// Applies an entry that a crash left in the log. Limits are tighter today, and the log does not say what the

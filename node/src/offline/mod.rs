@@ -5,10 +5,12 @@ mod convert;
 mod recover;
 mod replay;
 mod restore;
+mod restore_shards;
 mod stopped;
 
 pub use convert::convert;
-pub use recover::recover;
+pub use recover::{recover, recover_shard};
 pub(crate) use restore::restore_into;
 pub use restore::{Later, Restored, Until, restore};
+pub use restore_shards::restore_shard;
 pub use stopped::Stopped;

@@ -2,11 +2,12 @@
 
 use quorate_machine::command::{Act, RecordAudit};
 use quorate_raft::{Survivor, go_on_alone, known_as};
-use quorate_storage::DataDir;
+use quorate_storage::{DataDir, shard_dirs};
 
 use super::stopped::Stopped;
 use crate::components::Components;
 use crate::config::Config;
+use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
 /// Has the node go on without the others when it is started the next time: see
@@ -16,7 +17,16 @@ use crate::start_error::StartError;
 /// The data directory is not that of a member, or the disk failed. Nothing has changed then, or it can be
 /// asked for again.
 pub async fn recover(config: &Config, parts: &Components) -> Result<(), StartError> {
-    let node = Stopped::open(&DataDir::open(&config.data_dir)?, config, parts).await?;
+    recover_shard(config, parts, FIRST).await
+}
+
+/// The same for the node's replica of any shard.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_shard(config: &Config, parts: &Components, shard: ShardId) -> Result<(), StartError> {
+    let dir = DataDir::open(&shard_dirs::path(&config.data_dir, shard))?;
+    let node = Stopped::open_shard(&dir, shard, config, parts).await?;
     let done = go_on(&node, parts.clock.now_ms()).await;
     node.close().await;
     done
@@ -27,5 +37,5 @@ async fn go_on(node: &Stopped, wall_ms: u64) -> Result<(), StartError> {
     let id = node.identity.node_id;
     let peer = known_as(&node.state, id)?;
     let note = RecordAudit { act: Act::RecoverCluster.into(), subject: peer.name.clone(), done: true };
-    Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms }).await?)
+    Ok(go_on_alone(&node.log, &node.state, Survivor { id, peer, note, wall_ms, then: Vec::new() }).await?)
 }

@@ -4,22 +4,27 @@
 //! old cluster. The node becomes the only member, as in recovery from quorum loss. The cluster gets a new id,
 //! so nodes of the old cluster cannot be mistaken for members.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
-use quorate_machine::command::{Act, Batch, RecordAudit};
+use quorate_machine::command::{Act, Batch, Op, RecordAudit};
+use quorate_machine::read;
 use quorate_raft::types::Peer;
 use quorate_raft::{Survivor, go_on_alone, hex, membership_of};
-use quorate_storage::DataDir;
-use quorate_storage::backup::{Head, Reader, Summary};
+use quorate_storage::backup::{Head, Piece, Reader, Summary};
 use quorate_storage::identity::{FORMAT, Identity};
 use quorate_storage::log::{Kind, Record};
+use quorate_storage::{DataDir, shard_dirs};
 
 use super::replay;
+use super::restore_shards::{new_layout, restore_section};
 use super::stopped::Stopped;
 use crate::backups::BackupBytes;
 use crate::components::Components;
 use crate::config::Config;
+use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
 const NODE_ID: u64 = 1;
@@ -85,8 +90,8 @@ pub(crate) fn restore_into<'a>(
     later: Option<Later<'a>>,
 ) -> BoxFuture<'a, Result<Restored, StartError>> {
     Box::pin(async move {
-        let node = begin(dir, incarnation, config, parts).await?;
-        let done = fill(&node, parts, backup, later).await;
+        let node = begin(dir, (FIRST, incarnation), config, parts).await?;
+        let done = fill(&node, (config, parts), backup, later).await;
         node.close().await;
         let restored = done?;
         dir.restored()?;
@@ -98,7 +103,7 @@ pub(crate) fn restore_into<'a>(
 /// [`DataDir::restored`].
 pub(super) async fn begin(
     dir: &DataDir,
-    incarnation: [u8; 16],
+    (shard, incarnation): (ShardId, [u8; 16]),
     config: &Config,
     parts: &Components,
 ) -> Result<Stopped, StartError> {
@@ -111,7 +116,7 @@ pub(super) async fn begin(
         joined_at: 0,
         voted: false,
     })?;
-    let node = Stopped::open(dir, config, parts).await?;
+    let node = Stopped::open_shard(dir, shard, config, parts).await?;
     // Nobody makes room for a restore: it fails instead.
     node.stop_waiting_for_space();
     Ok(node)
@@ -125,17 +130,40 @@ fn peer_of(node: &Stopped, parts: &Components) -> Peer {
 
 async fn fill(
     node: &Stopped,
-    parts: &Components,
+    (config, parts): (&Config, &Components),
     backup: BackupBytes,
     later: Option<Later<'_>>,
 ) -> Result<Restored, StartError> {
-    let backup = install(node, parts, backup, later).await?;
-    let head = &backup.head;
+    let (mut sections, mut shards) = (Sections::new(backup), Vec::new());
+    for id in shard_dirs::list(&config.data_dir)? {
+        shard_dirs::set_aside(&config.data_dir, id)?;
+    }
+    let head = loop {
+        match sections.head().await? {
+            head if head.shard == FIRST => break head,
+            _ if later.is_some() => {
+                let problem =
+                    "point-in-time recovery needs a cluster with one shard, and the backup has several";
+                return Err(StartError::Restore(problem.into()));
+            }
+            head => shards.push(restore_section(config, parts, &mut sections, &head).await?),
+        }
+    };
+    later.map_or(Ok(()), |later| later.check(&head)).map_err(StartError::Restore)?;
+    sections.install(node, parts, &head).await?;
+    let backup = sections.end().await?;
     let (index, time_ms) = match later {
-        Some(later) => later.apply(node, head, parts).await?,
+        Some(later) => later.apply(node, &head, parts).await?,
         None => (head.last.index, head.time_ms),
     };
-    finish(node, parts, backup, (index, time_ms)).await
+    let has_shards =
+        || read::layout(&node.state.read()).is_ok_and(|it| it.shards.iter().any(|it| it.has_served()));
+    if later.is_some() && has_shards() {
+        let problem = "a data shard was created before that point, and the log does not contain its data; \
+                       restore to an earlier point, or from a later backup";
+        return Err(StartError::Restore(problem.into()));
+    }
+    finish(node, parts, backup, (index, time_ms), new_layout(node, &shards)?).await
 }
 
 /// Makes the node the only member of its cluster. It has the former cluster's entries up to `index`.
@@ -144,46 +172,92 @@ pub(super) async fn finish(
     parts: &Components,
     backup: Summary,
     (index, time_ms): (u64, u64),
+    then: Vec<Op>,
 ) -> Result<Restored, StartError> {
     let (subject, peer) = (format!("{}:{index}", hex(&backup.head.cluster_id)), peer_of(node, parts));
     let note = RecordAudit { act: Act::RestoreCluster.into(), subject, done: true };
-    go_on_alone(&node.log, &node.state, Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms() })
-        .await?;
+    go_on_alone(
+        &node.log,
+        &node.state,
+        Survivor { id: NODE_ID, peer, note, wall_ms: parts.clock.now_ms(), then },
+    )
+    .await?;
     Ok(Restored { identity: node.identity.clone(), backup, index, time_ms })
 }
 
-pub(super) async fn install(
-    node: &Stopped,
-    parts: &Components,
-    mut backup: impl Stream<Item = Result<Bytes, String>> + Unpin,
-    later: Option<Later<'_>>,
-) -> Result<Summary, StartError> {
-    let (mut reader, mut installer) = (Reader::default(), None);
-    while let Some(bytes) = backup.next().await {
-        let chunks = reader.push(&bytes.map_err(StartError::Restore)?)?;
-        let installer = match (&mut installer, reader.head()) {
-            (Some(installer), _) => installer,
-            (None, None) => continue,
-            (none, Some(head)) => {
-                node.check_version(head.version)?;
-                later.map_or(Ok(()), |later| later.check(head)).map_err(StartError::Restore)?;
-                none.insert(node.state.install(head.state_bytes).await?)
+/// Reads a backup one shard's section at a time.
+pub(super) struct Sections<S = BackupBytes> {
+    backup: S,
+    reader: Reader,
+    pieces: VecDeque<Piece>,
+}
+
+impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
+    pub(super) fn new(backup: S) -> Self {
+        Self { backup, reader: Reader::default(), pieces: VecDeque::new() }
+    }
+
+    /// Begins the next section.
+    pub(super) async fn head(&mut self) -> Result<Head, StartError> {
+        loop {
+            if let Piece::Head(head) = self.next().await? {
+                return Ok(head);
             }
-        };
-        for chunk in chunks {
-            installer.chunk(chunk).await?;
         }
     }
-    let summary = reader.finish()?;
-    let (installer, last) = (installer.expect("a whole backup has a head"), summary.head.last);
-    installer
-        .end(summary.rows)
-        .await?
-        .install(last, membership_of(NODE_ID, peer_of(node, parts), last)?)
-        .await?;
-    node.state.stop_waiting_for_space();
-    node.log.purge(last)?;
-    Ok(summary)
+
+    /// Verifies the rest of the section.
+    pub(super) async fn skip(&mut self) -> Result<(), StartError> {
+        while !matches!(self.next().await?, Piece::End(_)) {}
+        Ok(())
+    }
+
+    /// Installs the rest of the section like a snapshot.
+    pub(super) async fn install(
+        &mut self,
+        node: &Stopped,
+        parts: &Components,
+        head: &Head,
+    ) -> Result<Summary, StartError> {
+        node.check_version(head.version)?;
+        let mut installer = node.state.install(head.state_bytes).await?;
+        let section = loop {
+            match self.next().await? {
+                Piece::Chunk(chunk) => installer.chunk(chunk).await?,
+                Piece::End(section) => break section,
+                Piece::Head(_) => {}
+            }
+        };
+        let members = membership_of(NODE_ID, peer_of(node, parts), head.last)?;
+        installer.end(section.rows).await?.install(head.last, members).await?;
+        node.state.stop_waiting_for_space();
+        node.log.purge(head.last)?;
+        Ok(section)
+    }
+
+    /// Checks that nothing follows the last section.
+    pub(super) async fn end(mut self) -> Result<Summary, StartError> {
+        while self.read_more().await? {}
+        Ok(self.reader.finish()?)
+    }
+
+    async fn next(&mut self) -> Result<Piece, StartError> {
+        loop {
+            if let Some(piece) = self.pieces.pop_front() {
+                return Ok(piece);
+            }
+            if !self.read_more().await? {
+                std::mem::take(&mut self.reader).finish()?;
+                return Err(StartError::Restore("the backup has no further shard".into()));
+            }
+        }
+    }
+
+    async fn read_more(&mut self) -> Result<bool, StartError> {
+        let Some(bytes) = self.backup.next().await else { return Ok(false) };
+        self.pieces.extend(self.reader.pieces(&bytes.map_err(StartError::Restore)?)?);
+        Ok(true)
+    }
 }
 
 impl Later<'_> {

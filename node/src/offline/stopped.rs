@@ -2,7 +2,7 @@
 
 use quorate_machine::Versions;
 use quorate_storage::DataDir;
-use quorate_storage::identity::Identity;
+use quorate_storage::identity::{DATA_NODE, Identity};
 use quorate_storage::log::{Log, ShardLog};
 use quorate_storage::state::{State, StateOptions};
 
@@ -10,7 +10,7 @@ use super::replay;
 use crate::components::Components;
 use crate::config::Config;
 use crate::disk;
-use crate::shards::FIRST;
+use crate::shards::{FIRST, ShardId};
 use crate::start_error::StartError;
 
 /// See the module. No node can start in the directory before this is closed.
@@ -32,14 +32,30 @@ impl Stopped {
     /// # Errors
     /// It is no member's, or its log or state cannot be opened.
     pub async fn open(dir: &DataDir, config: &Config, parts: &Components) -> Result<Self, StartError> {
+        Self::open_shard(dir, FIRST, config, parts).await
+    }
+
+    /// The same for the directory of any shard's replica.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub async fn open_shard(
+        dir: &DataDir,
+        shard: ShardId,
+        config: &Config,
+        parts: &Components,
+    ) -> Result<Self, StartError> {
         let identity = dir.identity().ok_or(StartError::NoCluster)?;
-        let logs = Log::open(dir, disk::log_options(config, parts), &parts.disk)?;
+        if identity.joined_at == DATA_NODE {
+            return Err(StartError::DataNode);
+        }
+        let logs = Log::open(dir, disk::log_options(config, parts, shard), &parts.disk)?;
         let options = StateOptions {
             flush_bytes: u64::MAX / 2,
             flush_entries: u64::MAX,
-            ..disk::state_options(config, parts)
+            ..disk::state_options(config, parts, shard)
         };
-        match logs.shard(FIRST).and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log))) {
+        match logs.shard(shard).and_then(|log| Ok((State::open(dir, &log, options, &parts.disk)?, log))) {
             Ok((state, log)) => Ok(Self { identity, log, state, logs, versions: parts.versions }),
             Err(e) => {
                 logs.close().await;

@@ -1,6 +1,6 @@
 //! Admission control: applies backpressure and checks disk space before a command is proposed.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use quorate_machine::limits::REQUEST_BYTES_MAX;
 use quorate_raft::Shortage;
@@ -62,8 +62,8 @@ pub struct Admission {
     commands: Budget,
     /// Of what is long, besides.
     long: Arc<Semaphore>,
-    /// What the room of the voters is, once there are any.
-    voters: Arc<OnceLock<watch::Receiver<Option<Shortage>>>>,
+    /// Whether the shard's voters lack space.
+    voters: Option<watch::Receiver<Option<Shortage>>>,
 }
 
 impl Admission {
@@ -73,7 +73,7 @@ impl Admission {
             messages: Budget::new(limits.unanswered_bytes_max),
             commands: Budget::new(limits.unanswered_bytes_max),
             long: Arc::new(Semaphore::new(LONG_BYTES_MAX)),
-            voters: Arc::default(),
+            voters: None,
         }
     }
 
@@ -105,9 +105,10 @@ impl Admission {
         Ok(Some(self.commands.take(owner, bytes).await))
     }
 
-    /// From now on nothing new is let in while `refusal` says why.
-    pub fn heed(&self, refusal: watch::Receiver<Option<Shortage>>) {
-        let _ = self.voters.set(refusal); // the first one stays
+    /// Admission to one shard. It shares the budgets, and lets nothing new in while `refusal` says why.
+    #[must_use]
+    pub fn of_shard(&self, refusal: watch::Receiver<Option<Shortage>>) -> Self {
+        Self { long: Arc::new(Semaphore::new(LONG_BYTES_MAX)), voters: Some(refusal), ..self.clone() }
     }
 
     /// An error while too many voters, or the leader itself, have no room for what is new. What was let in
@@ -115,7 +116,7 @@ impl Admission {
     /// lets another one lead, and is not to refuse meanwhile what that one would take: half of its reserve is
     /// there for that.
     pub fn check_space(&self, node: &str, room: FreeSpace) -> Result<(), NoSpace> {
-        if let Some(why) = self.voters.get().and_then(|refusal| refusal.borrow().clone()) {
+        if let Some(why) = self.voters.as_ref().and_then(|refusal| refusal.borrow().clone()) {
             return Err(NoSpace::Voters(why));
         }
         let unanswered = self.messages.admitted.used() as u64;
@@ -206,7 +207,7 @@ mod tests {
         let room = FreeSpace { free_bytes: 9, reserve_bytes: 3, bound: Bound::Volume, waiting: false };
         assert!(admission.check_space("n1", room).is_ok());
         let (says, refusal) = watch::channel(None);
-        admission.heed(refusal);
+        let admission = admission.of_shard(refusal);
         assert!(admission.check_space("n1", room).is_ok());
         let report = Report { free_bytes: 12 << 20, reserve_bytes: 64 << 20, ..Report::default() };
         let nodes = vec![Short { name: "n2".into(), report }];

@@ -5,10 +5,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_machine::command::{ApiToken, Caller};
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::command::{ApiToken, Caller, UserCopy};
 use quorate_machine::read::{self, ReadError, UserInfo};
 use quorate_machine::store::Read;
 use quorate_simpoint::{Bug, planted};
+use quorate_storage::state::StateReader;
 use tokio_util::sync::CancellationToken;
 
 use super::access::credentials::{Credentials, Secret, user_of};
@@ -22,7 +24,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One check for all streams with the same user, revision and expiry, so that idle streams cost nothing.
 #[derive(Default)]
-pub(super) struct Watches(Mutex<BTreeMap<(u64, u64, u64), Weak<CancellationToken>>>);
+pub(super) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
+
+/// The replica's address in memory, and the user's id, revision and expiry.
+type WatchKey = (usize, (u64, u64, u64));
 
 /// What the state says of credentials.
 enum Found {
@@ -34,16 +39,81 @@ enum Found {
     KeysPending,
 }
 
+/// Where users are looked up.
+enum Users<'a, R> {
+    State(&'a R),
+    Copy(&'a Catalogue),
+}
+
+impl<R: Read> Users<'_, R> {
+    fn exist(&self) -> Result<bool, ReadError> {
+        Ok(match self {
+            Self::State(state) => read::revision_of(*state, 0)? != 0,
+            Self::Copy(catalogue) => !catalogue.users.is_empty(),
+        })
+    }
+
+    /// An invalid name is that of nobody.
+    fn find(&self, name: &str) -> Result<Option<UserInfo>, ReadError> {
+        match self {
+            Self::State(state) => read::user(*state, name).or_else(|e| match e {
+                ReadError::Refused(_) => Ok(None),
+                e @ ReadError::Store(_) => Err(e),
+            }),
+            Self::Copy(catalogue) => {
+                Ok(catalogue.user(name).cloned().and_then(|UserCopy { name, id, revision, user }| {
+                    Some(UserInfo { id, revision, name, user: user? })
+                }))
+            }
+        }
+    }
+}
+
 impl Service {
+    /// Who makes a request. The users are those of shard 0, or with `by_copy` and on a data node those of the
+    /// node's catalogue, which needs no leader.
+    pub(super) async fn authenticate(
+        &self,
+        credentials: &Credentials,
+        by_copy: bool,
+    ) -> Result<Principal, AdmitError> {
+        let directory = &self.0.directory;
+        let has_catalogue = directory.catalogue().revision > 0;
+        if let Some(first) = self.served(FIRST).filter(|_| !by_copy || !has_catalogue) {
+            return self.authenticate_in(&first.shard, credentials).await;
+        }
+        if !has_catalogue {
+            return Err(Unavailable::Forming.into());
+        }
+        let look = || {
+            let catalogue = directory.catalogue();
+            let found =
+                self.look_up(Users::<StateReader<'_>>::Copy(&catalogue), credentials, directory.now_ms());
+            found.map(|found| (found, catalogue.revision))
+        };
+        let (found, revision) = look()?;
+        let mut decided = self.decide(found).await?;
+        if decided.is_err() && *credentials != Credentials::None {
+            directory.await_current().await;
+            if directory.catalogue().revision != revision {
+                decided = self.decide(look()?.0).await?;
+            }
+        }
+        if matches!(decided, Err(Unauthenticated::Wrong)) {
+            self.0.meters.failed_login();
+        }
+        Ok(decided?)
+    }
+
     /// Who asks, as the state has it. A follower may not have heard of a user yet, and leaves it to the
     /// leader to say that there is none.
-    pub(super) async fn authenticate(
+    async fn authenticate_in(
         &self,
         shard: &Shard,
         credentials: &Credentials,
     ) -> Result<Principal, AdmitError> {
         let now_ms = shard.time.likely_ms();
-        let first = self.look_up(&shard.state().read(), credentials, now_ms)?;
+        let first = self.look_up(Users::State(&shard.state().read()), credentials, now_ms)?;
         match self.decide(first).await? {
             Ok(principal) => return Ok(principal),
             Err(why) => {
@@ -52,7 +122,7 @@ impl Service {
             }
         }
         // A new leader may not have applied everything yet.
-        let again = shard.read(|state| self.look_up(state, credentials, now_ms)).await?.0?;
+        let again = shard.read(|state| self.look_up(Users::State(state), credentials, now_ms)).await?.0?;
         let decided = self.decide(again).await?;
         if matches!(decided, Err(Unauthenticated::Wrong)) {
             self.0.meters.failed_login();
@@ -62,8 +132,11 @@ impl Service {
 
     /// Whether requests may be served without credentials, as far as this node knows.
     pub fn is_open(&self) -> bool {
-        let has_users = |shard: &Shard| read::revision_of(&shard.state().read(), 0).is_ok_and(|it| it != 0);
-        self.0.proofs.first_token.is_none() && !self.0.shards.get(FIRST).is_some_and(has_users)
+        let has_users = match self.served(FIRST) {
+            Some(first) => read::revision_of(&first.shard.state().read(), 0).is_ok_and(|it| it != 0),
+            None => !self.0.directory.catalogue().users.is_empty(),
+        };
+        self.0.proofs.first_token.is_none() && !has_users
     }
 
     /// Returns when the user of a context has changed, or the token by which it was admitted is over.
@@ -73,11 +146,12 @@ impl Service {
             Principal::Anyone => (0, 0, 0),
             Principal::User(user) => (user.caller.user, user.caller.revision, user.until_ms),
         };
-        self.watch_access(context, key).cancelled().await;
+        let replica = context.served().map_or(0, |served| Arc::as_ptr(served).addr());
+        self.watch_access(context, (replica, key)).cancelled().await;
         Unavailable::AccessChanged
     }
 
-    fn watch_access(&self, context: &Context, key: (u64, u64, u64)) -> Arc<CancellationToken> {
+    fn watch_access(&self, context: &Context, key: WatchKey) -> Arc<CancellationToken> {
         let mut all = self.0.access_watches.0.lock();
         if let Some(known) = all.get(&key).and_then(Weak::upgrade) {
             return known;
@@ -106,11 +180,17 @@ impl Service {
             Principal::User(user) => user.until_ms != 0 && user.until_ms <= shard.time.now_ms(),
             Principal::Node | Principal::Anyone => false,
         };
-        !is_over && context.principal().is_current(&shard.state().read()).unwrap_or(true)
+        let is_outdated = context.shard() != FIRST && self.0.directory.is_outdated();
+        !is_over && !is_outdated && context.principal().is_current(&shard.state().read()).unwrap_or(true)
     }
 
-    fn look_up(&self, state: &impl Read, credentials: &Credentials, now_ms: u64) -> Result<Found, ReadError> {
-        if read::revision_of(state, 0)? == 0 {
+    fn look_up(
+        &self,
+        users: Users<'_, impl Read>,
+        credentials: &Credentials,
+        now_ms: u64,
+    ) -> Result<Found, ReadError> {
+        if !users.exist()? {
             return Ok(match (&self.0.proofs.first_token, credentials) {
                 (None, _) => Found::Is(Principal::Anyone),
                 (Some(first), Credentials::Token(given)) if given.has_hash(first) => {
@@ -120,13 +200,7 @@ impl Service {
                 (Some(_), _) => Found::Nobody(Unauthenticated::Wrong),
             });
         }
-        // A name that can be none is that of nobody.
-        let user = |name: &str| {
-            read::user(state, name).or_else(|e| match e {
-                ReadError::Refused(_) => Ok(None),
-                e @ ReadError::Store(_) => Err(e),
-            })
-        };
+        let user = |name: &str| users.find(name);
         Ok(match credentials {
             Credentials::None => Found::Nobody(Unauthenticated::Missing),
             Credentials::Certificate(name) => match user(name)? {

@@ -1,14 +1,18 @@
 //! Cluster administration: list members, collect their status, remove a member and raise the format version.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_machine::command::Act;
+use quorate_raft::peers::Me;
 use quorate_raft::{Member, Membership, ReplicaStatus, fetch_status};
 
 use super::access::Need;
-use super::error::{RaiseVersionError, RemoveMemberError, Unavailable};
+use super::error::{CatalogueError, RaiseVersionError, RemoveMemberError, Unavailable};
+use super::served::Served;
 use super::{Context, Service};
+use crate::cluster::RemoveError;
+use crate::cluster::directory::{hosts, peer_of};
+use crate::shards::{FIRST, Shard, ShardId};
 
 /// A member that does not answer within this is listed as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
@@ -35,6 +39,8 @@ pub struct NodeStatus {
     pub client_addr: String,
     /// Whether it votes.
     pub voter: bool,
+    /// Whether it has no replica of shard 0.
+    pub is_data_node: bool,
     /// How far its wall clock is ahead of replicated time at least, in milliseconds; 0 where the difference
     /// is less than the time that it took to ask. A node that has just started compares with its own clock.
     pub clock_ahead_ms: i64,
@@ -43,76 +49,126 @@ pub struct NodeStatus {
 }
 
 impl Service {
-    /// The members.
+    /// The members of a shard. Data nodes are listed with those of shard 0, without a vote.
     ///
     /// # Errors
     /// See [`Unavailable`].
-    pub fn members(&self, context: &Context) -> Result<Members, Unavailable> {
-        let ((me, _), shard) = (self.member()?, self.shard(context)?);
+    pub async fn members(&self, _admitted: &Context, id: ShardId) -> Result<Members, Unavailable> {
+        let (directory, cluster_id) = (&self.0.directory, self.me()?.cluster_id);
+        let Some(shard) = directory.replica(id) else {
+            let leader = directory.ask_hosts(id).await.filter(|host| host.leads).map_or(0, |host| host.id);
+            let mut membership = self.nodes();
+            let voters = hosts(&directory.catalogue().layout, id).map(|node| node.id).collect();
+            membership.voters = vec![voters];
+            return Ok(Members { cluster_id, membership, leader });
+        };
         let leader = shard.leadership.borrow().leader.unwrap_or(0);
-        Ok(Members { cluster_id: me.cluster_id, membership: shard.replica.membership(), leader })
+        let membership = if id == FIRST { self.nodes() } else { shard.replica.membership() };
+        Ok(Members { cluster_id, membership, leader })
     }
 
-    /// What each member says of its replicas.
+    /// The members of shard 0, and the data nodes.
+    pub(super) fn nodes(&self) -> Membership {
+        let (catalogue, first) = (self.0.directory.catalogue(), self.0.directory.replica(FIRST));
+        let listed = catalogue.layout.nodes.iter().filter(|node| node.is_data_node || first.is_none());
+        let mut all = first.as_ref().map(|first| first.replica.membership()).unwrap_or_default();
+        all.members.extend(listed.map(|node| Member { id: node.id, peer: peer_of(node) }));
+        all.members.sort_by_key(|member| member.id);
+        if first.is_none() {
+            all.voters = vec![hosts(&catalogue.layout, FIRST).map(|node| node.id).collect()];
+        }
+        all
+    }
+
+    /// What each node says of its replicas.
     ///
     /// # Errors
     /// See [`Unavailable`].
-    pub async fn accounts(&self, context: &Context) -> Result<Vec<NodeStatus>, Unavailable> {
-        let shard = self.shard(context)?;
-        let membership = shard.replica.membership();
+    pub async fn accounts(&self, _admitted: &Context) -> Result<Vec<NodeStatus>, Unavailable> {
+        let (me, membership, directory) = (self.me()?, self.nodes(), &self.0.directory);
         // A new member that has not heard of itself yet knows no members, or those of long ago.
-        let me = &self.member()?.0;
-        if membership.members.is_empty() || membership.index() < me.joined_at {
+        if membership.members.is_empty() || !directory.is_data_node() && membership.index() < me.joined_at {
             return Err(Unavailable::Forming);
         }
         // A restored member has no address until a later entry gives it one.
         let has_no_address = |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
-        if !self.0.caught_up.load(Ordering::Relaxed) && membership.members.iter().any(has_no_address) {
+        if !directory.is_caught_up() && membership.members.iter().any(has_no_address) {
             return Err(Unavailable::Forming);
         }
+        Ok(self.ask_all(me, &membership).await)
+    }
+
+    pub(super) async fn ask_all(&self, me: &Me, membership: &Membership) -> Vec<NodeStatus> {
+        let (catalogue, shard) = (self.0.directory.catalogue(), self.0.directory.replica(me.shard));
+        let now_ms = |shard: &Shard| shard.time.known_ms().unwrap_or_else(|| shard.replica.wall_ms());
         let asked = membership.members.iter().map(async |Member { id, peer }| {
-            let asked_ms = shard.time.known_ms().unwrap_or_else(|| shard.replica.wall_ms());
+            let asked_ms = shard.as_ref().map_or_else(|| self.0.directory.now_ms(), now_ms);
             let asked_at = tokio::time::Instant::now();
-            let answer = self.ask(context, (*id, &peer.peer_addr)).await;
+            let answer = self.ask(me, (*id, &peer.peer_addr)).await;
             let answered_ms = asked_ms.saturating_add(asked_at.elapsed().as_millis() as u64);
             let replicas =
                 answer.inspect_err(|why| tracing::debug!("failed to get the status of {}: {why}", peer.name));
-            let said_ms = replicas
-                .as_ref()
-                .ok()
-                .and_then(|all| all.first())
-                .map(|one| one.clock_ms)
-                .filter(|ms| *ms > 0);
+            let first = replicas.as_ref().ok().and_then(|all| all.first());
+            let said_ms = first.map(|one| one.clock_ms).filter(|ms| *ms > 0);
             NodeStatus {
                 id: *id,
                 name: peer.name.clone(),
                 client_addr: peer.client_addr.clone(),
                 voter: membership.is_voter(*id),
+                is_data_node: catalogue.layout.node(&peer.name).is_some_and(|node| node.is_data_node),
                 clock_ahead_ms: said_ms.map_or(0, |said| ahead(said, asked_ms, answered_ms)),
                 replicas: replicas.ok(),
             }
         });
-        Ok(futures::future::join_all(asked).await)
+        futures::future::join_all(asked).await
     }
 
-    /// Removes a member.
+    /// Removes a node. One with replicas of data shards is marked as leaving, and the call is refused as busy
+    /// until they have moved.
     ///
     /// # Errors
     /// See [`RemoveMemberError`].
     pub async fn remove_member(&self, context: &Context, name: String) -> Result<(), RemoveMemberError> {
         context.permit(Need::Admin)?;
-        let ((_, members), shard) = (self.member()?, self.shard(context)?);
-        let done = members.remove(name.clone()).await;
-        let done = done.map_err(|e| RemoveMemberError::of(e, |leader| shard.not_leader(leader)));
+        let Served { shard, members, .. } = &**context.served()?;
+        let done = match self.vacate(context, &name).await {
+            Ok(true) => Ok(()),
+            Ok(false) => members
+                .remove(name.clone())
+                .await
+                .map_err(|e| RemoveMemberError::of(e, |leader| shard.not_leader(leader))),
+            Err(e) => Err(e),
+        };
         if matches!(done, Ok(()) | Err(RemoveMemberError::Refused(_))) {
             self.note(context, Act::RemoveMember, name, done.is_ok()).await;
         }
         done
     }
 
+    /// Moves a node's replicas of data shards away. Returns true if it was a data node, which is then removed.
+    async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
+        let directory = &self.0.directory;
+        if directory.catalogue_with(self.shard(context)?).revision == 0 {
+            return Ok(false);
+        }
+        let vacated = async {
+            match directory.set_leaving(name, true).await? {
+                0 => directory.remove_data_node(name).await,
+                left => Err(CatalogueError::Busy(format!(
+                    "{name} is leaving, and still has {left} replicas to move"
+                ))),
+            }
+        };
+        vacated.await.map_err(|e| match e {
+            CatalogueError::UnknownNode(name) => RemoveMemberError::Refused(RemoveError::UnknownMember(name)),
+            CatalogueError::Unfit { name, .. } => RemoveMemberError::Refused(RemoveError::Last(name)),
+            e => RemoveMemberError::Catalogue(e),
+        })
+    }
+
     /// This node's estimate of the replicated time, in milliseconds since 1970.
     pub fn now_ms(&self, context: &Context) -> u64 {
-        self.shard(context).map_or(0, |shard| shard.time.likely_ms())
+        self.shard(context).map_or_else(|_| self.0.directory.now_ms(), |shard| shard.time.likely_ms())
     }
 
     /// The version that is active.
@@ -120,7 +176,9 @@ impl Service {
     /// # Errors
     /// See [`Unavailable`].
     pub fn active_version(&self, context: &Context) -> Result<u32, Unavailable> {
-        Ok(self.shard(context)?.replica.active_version())
+        Ok(self
+            .shard(context)
+            .map_or(self.0.directory.catalogue().layout.version, |it| it.replica.active_version()))
     }
 
     /// Raises the active version; to 0: the highest that all members read. Returns what is active now.
@@ -129,7 +187,7 @@ impl Service {
     /// See [`RaiseVersionError`].
     pub async fn raise_version(&self, context: &Context, to: u32) -> Result<u32, RaiseVersionError> {
         context.permit(Need::Admin)?;
-        let ((_, members), shard) = (self.member()?, self.shard(context)?);
+        let Served { shard, members, .. } = &**context.served()?;
         let done = members.raise(to).await;
         let done = done.map_err(|e| RaiseVersionError::of(e, |leader| shard.not_leader(leader)));
         if matches!(done, Ok(_) | Err(RaiseVersionError::Refused(_))) {
@@ -139,17 +197,12 @@ impl Service {
         done
     }
 
-    async fn ask(
-        &self,
-        context: &Context,
-        (id, peer_addr): (u64, &str),
-    ) -> Result<Vec<ReplicaStatus>, String> {
-        let (me, _) = self.member().map_err(|_| "not a cluster member yet")?;
+    async fn ask(&self, me: &Me, (id, peer_addr): (u64, &str)) -> Result<Vec<ReplicaStatus>, String> {
         if id == me.node_id {
-            let shard = self.shard(context).map_err(|_| "shutting down")?;
-            return Ok(vec![shard.replica.status().map_err(|e| e.to_string())?.into()]);
+            let status = |shard: &Shard| shard.replica.status().map(Into::into).map_err(|e| e.to_string());
+            return self.0.directory.replicas().iter().map(status).collect();
         }
-        fetch_status(&self.0.transport, me, (id, peer_addr), context.shard(), STATUS_TIMEOUT).await
+        fetch_status(&self.0.transport, me, (id, peer_addr), STATUS_TIMEOUT).await
     }
 }
 

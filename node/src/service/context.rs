@@ -1,9 +1,13 @@
 //! The request context: authenticated caller, namespace and shard.
 
+use std::sync::Arc;
+
 use quorate_machine::command::Op;
 
 use super::access::{Denied, Need, Principal};
-use crate::shards::ShardId;
+use super::error::Unavailable;
+use super::served::Served;
+use crate::shards::{FIRST, ShardId};
 
 /// What every operation needs: who asks, in which namespace, and which shard holds it. Only
 /// [`Service::admit`](super::Service::admit) makes one, so that nothing is done for whoever was not admitted.
@@ -11,7 +15,8 @@ use crate::shards::ShardId;
 pub struct Context {
     principal: Principal,
     namespace: String,
-    shard: ShardId,
+    /// `None` for a request to a data node as such.
+    served: Option<Arc<Served>>,
     /// The service has checked the permissions for the commands itself.
     is_vouched: bool,
     /// Commands that have an audit record get it.
@@ -19,8 +24,8 @@ pub struct Context {
 }
 
 impl Context {
-    pub(super) fn new(principal: Principal, namespace: String, shard: ShardId) -> Self {
-        Self { principal, namespace, shard, is_vouched: false, is_audited: true }
+    pub(super) fn new(principal: Principal, namespace: String, served: Option<Arc<Served>>) -> Self {
+        Self { principal, namespace, served, is_vouched: false, is_audited: true }
     }
 
     /// The same principal, in another namespace of the same shard.
@@ -54,7 +59,11 @@ impl Context {
 
     /// The shard that holds it.
     pub fn shard(&self) -> ShardId {
-        self.shard
+        self.served.as_ref().map_or(FIRST, |served| served.shard.id())
+    }
+
+    pub(super) fn served(&self) -> Result<&Arc<Served>, Unavailable> {
+        self.served.as_ref().ok_or(Unavailable::NoQuorum)
     }
 
     pub(super) fn permit(&self, need: Need<'_>) -> Result<(), Denied> {

@@ -10,6 +10,7 @@ use quorate_machine::limits::NODE_NAME_BYTES_MAX;
 use quorate_machine::reply::{Found, Part, Problem, Refusal};
 
 use super::access::{Denied, Unauthenticated};
+use super::describe_shards;
 use super::error::{
     AdmitError, CommandError, ConsumeError, LeadError, NoSpace, Overload, QueryError, RaiseVersionError,
     RemoveMemberError, Unavailable,
@@ -63,7 +64,7 @@ impl Description {
 }
 
 /// No more than so many bytes of a text, and a sign that there was more.
-fn cut(mut text: String, bytes_max: usize) -> String {
+pub(super) fn cut(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));
         text.push('…');
@@ -100,6 +101,11 @@ impl Describe for Unavailable {
                 Reason::AccessChanged,
                 "the user or its permissions changed during the request",
             ),
+            Self::WrongShard(right) => describe_shards::wrong_shard(*right),
+            Self::ClientTooOld(shard) => describe_shards::client_too_old(*shard),
+            Self::UnknownShard(id) => describe_shards::unknown_shard(*id),
+            Self::ShardDown(id) => describe_shards::shard_down(*id),
+            Self::CatalogueOutdated => describe_shards::catalogue_outdated(),
         }
     }
 }
@@ -204,6 +210,7 @@ impl Describe for CommandError {
             Self::Denied(denied) => denied.describe(),
             Self::Unavailable(why) => why.describe(),
             Self::NoSpace(why) => why.describe(),
+            Self::Catalogue(e) => e.describe(),
             Self::Overload(which) => which.describe(),
             Self::Unknown => unknown(),
             Self::Internal(what) => Description::new(Reason::Internal, what.clone()),
@@ -242,6 +249,7 @@ impl Describe for ConsumeError {
 impl Describe for RemoveMemberError {
     fn describe(&self) -> Description {
         match self {
+            Self::Catalogue(e) => e.describe(),
             Self::Refused(e) => e.describe(),
             Self::Denied(denied) => denied.describe(),
             Self::Unavailable(why) => why.describe(),

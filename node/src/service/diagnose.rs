@@ -39,7 +39,7 @@ impl Service {
     /// The caller is no administrator, or the node is no member yet.
     pub async fn diagnose(&self, context: &Context, who: &Credentials) -> Result<Diagnosis, QueryError> {
         context.permit(Need::Admin)?;
-        let (me, _) = self.member()?;
+        let me = self.me()?;
         let samples = match tokio::time::timeout(QUEUES_WITHIN, self.metrics(Some(who))).await {
             Ok(Ok(samples)) => samples,
             Ok(Err(_)) | Err(_) => self.metrics(None).await.unwrap_or_default(),

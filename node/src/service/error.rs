@@ -10,6 +10,8 @@ use super::access::{Denied, Unauthenticated};
 use crate::cluster::{RaiseError, RemoveError};
 use crate::shards::error::ShardError;
 
+pub use crate::cluster::directory::CatalogueError;
+
 pub use crate::shards::error::Unavailable;
 
 /// The limit that caused a request to be rejected as overloaded.
@@ -83,6 +85,8 @@ pub enum CommandError {
     NoSpace(NoSpace),
     /// A load limit is reached.
     Overload(Overload),
+    /// The catalogue was not changed, or the change has not spread.
+    Catalogue(CatalogueError),
     /// Leadership was lost after the command was proposed. It may or may not take effect.
     Unknown,
     /// An internal error.
@@ -120,6 +124,8 @@ pub enum ConsumeError {
 pub enum RemoveMemberError {
     /// The member is unknown, or removing it would lose quorum.
     Refused(RemoveError),
+    /// Its replicas have not moved yet.
+    Catalogue(CatalogueError),
     /// The caller lacks permission.
     Denied(Denied),
     /// This node cannot serve the request right now.
@@ -211,7 +217,7 @@ macro_rules! from {
 
 from! {
     AdmitError: Unauthenticated(Unauthenticated), Unavailable(Unavailable), Overload(Overload);
-    CommandError: Denied(Denied), Unavailable(Unavailable), NoSpace(NoSpace), Overload(Overload);
+    CommandError: Catalogue(CatalogueError), Denied(Denied), Unavailable(Unavailable), NoSpace(NoSpace), Overload(Overload);
     QueryError: Refused(Refusal), Denied(Denied), Unavailable(Unavailable), Overload(Overload);
     RemoveMemberError: Denied(Denied), Unavailable(Unavailable);
     RaiseVersionError: Denied(Denied), Unavailable(Unavailable);

@@ -90,7 +90,7 @@ impl Service {
         if let Err(CommandError::Refused(Refusal::UnknownProducer | Refusal::ProducerFenced { .. })) = result
         {
             // The session expired while it was idle, or a client took it over.
-            self.0.idempotency.0.lock().await.remove(context.namespace());
+            context.served()?.idempotency.0.lock().await.remove(context.namespace());
             result = self.commit_with_record(context, transaction, once, &key).await;
         }
         let mut done = match result {
@@ -134,7 +134,7 @@ impl Service {
         context: &Context,
         ttl_ms: u64,
     ) -> Result<(ProducerOpened, u64), CommandError> {
-        let mut sessions = self.0.idempotency.0.lock().await;
+        let mut sessions = context.served()?.idempotency.0.lock().await;
         if let Some((opened, seq)) = sessions.get_mut(context.namespace())
             && *seq < TRANSACTIONS_UNACKED_MAX
         {

@@ -25,7 +25,8 @@ impl Service {
         instead_of: &str,
     ) -> Result<String, LeadError> {
         context.permit(Need::Admin)?;
-        let ((me, _), shard) = (self.member()?, self.shard(context)?);
+        let shard = self.shard(context)?;
+        let me = shard.replica.me();
         shard.check_leader()?;
         if to.is_empty() && !instead_of.is_empty() && instead_of != me.name {
             return Ok(me.name.clone());
@@ -75,11 +76,10 @@ impl Service {
     /// See [`LeadError`]. Any member can pass it on.
     pub async fn drain(&self, context: &Context, name: &str, drained: bool) -> Result<(), LeadError> {
         context.permit(Need::Admin)?;
-        let ((me, _), shard) = (self.member()?, self.shard(context)?);
-        let membership = shard.replica.membership();
+        let (me, membership) = (self.me()?, self.nodes());
         let Member { id, peer } = named(&membership, name)?;
         if *id == me.node_id {
-            shard.replica.drain(drained).await;
+            self.0.directory.peer_api().drain_all(drained).await;
             return Ok(());
         }
         let to = (*id, peer.peer_addr.as_str());

@@ -11,6 +11,7 @@
 pub mod access;
 mod acts;
 pub mod admission;
+mod admit;
 mod authenticate;
 mod backup;
 pub mod cluster;
@@ -18,17 +19,20 @@ pub mod connections;
 pub mod consume;
 mod context;
 pub mod describe;
+mod describe_shards;
 pub mod diagnose;
 pub mod error;
 pub mod find;
 pub mod idempotency;
 pub mod kv;
+pub mod layout;
 mod lead;
 pub mod leader;
 pub mod leases;
 pub mod metrics;
 pub mod namespaces;
 pub mod parked;
+mod placed;
 pub mod process;
 pub mod produce;
 pub mod publish;
@@ -44,6 +48,7 @@ pub mod schedules;
 pub mod search;
 pub mod send_budget;
 mod sequence;
+mod served;
 pub mod settle;
 mod shares;
 mod space;
@@ -56,10 +61,12 @@ pub mod transactions;
 mod upkeep;
 pub mod users;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::{Refusal, Reply};
@@ -72,22 +79,26 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::Members;
+use crate::cluster::directory::Directory;
 use crate::shards::proposal::{self, Pending, Permit, Urgency};
-use crate::shards::{Shard, Shards};
-use access::credentials::Credentials;
-use access::{Need, Principal, Proofs};
+use crate::shards::{Shard, ShardId};
+use access::{Need, Proofs};
 use admission::Admission;
-use error::{AdmitError, CommandError, QueryError, Unavailable};
+use error::{CommandError, QueryError, Unavailable};
 use metrics::{Gathered, Meters};
 use send_budget::SendBudget;
 use traces::{Tracer, Traces};
 
+pub use crate::shards::FIRST;
+pub use admit::Target;
 pub use context::Context;
 pub use rate_limit::{RateLimiter, UserLimits};
+pub use served::Chores;
 
 /// Backups that a node makes at a time: each keeps pages and records from being reused.
 const BACKUPS_MAX: usize = 2;
+/// A data node is in touch for this long after the leader of shard 0 has answered it.
+const CONFIRMED_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// What a node can be asked. Before the node is a member there is no shard, and every request is refused.
 /// Clones share it.
@@ -95,10 +106,11 @@ const BACKUPS_MAX: usize = 2;
 pub struct Service(Arc<Shared>);
 
 struct Shared {
-    /// This node as a member.
-    member: OnceLock<(Me, Members)>,
+    /// The node has an identity, and has started the replicas that it had.
+    is_member: AtomicBool,
     process: OnceLock<Arc<dyn process::Process>>,
-    shards: Shards,
+    directory: Directory,
+    served: RwLock<BTreeMap<ShardId, Arc<served::Served>>>,
     transport: Arc<dyn Transport>,
     admission: Admission,
     proofs: Proofs,
@@ -106,17 +118,10 @@ struct Shared {
     send_budget: SendBudget,
     connections: Arc<connections::Shares>,
     stopping: CancellationToken,
-    /// It has what was committed when it came back.
-    caught_up: AtomicBool,
     meters: Arc<Meters>,
     tracer: Arc<Tracer>,
     gathered: Gathered,
-    schedules: schedules::Shared,
-    rates: rates::Shared,
-    lanes: publish::Lanes,
-    turns: routed::Turns,
     access_watches: authenticate::Watches,
-    idempotency: idempotency::Sessions,
     /// A permit for each backup that may be made besides those under way.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
@@ -142,7 +147,7 @@ impl Service {
     /// A service without a shard yet. `traces` takes the spans of traced messages, `stopping` sends open
     /// streams elsewhere.
     pub fn new(
-        transport: Arc<dyn Transport>,
+        (transport, directory): (Arc<dyn Transport>, Directory),
         admission: Admission,
         proofs: Proofs,
         rate_limiter: RateLimiter,
@@ -150,38 +155,26 @@ impl Service {
         traces: Option<Arc<dyn Traces>>,
         stopping: CancellationToken,
     ) -> Self {
-        let (member, shards, streams) = (OnceLock::new(), Shards::default(), TaskTracker::new());
-        let (send_budget, caught_up) = (SendBudget::default(), AtomicBool::new(false));
         let shared = Shared {
-            member,
+            is_member: AtomicBool::new(false),
             process: OnceLock::new(),
-            shards,
+            directory,
+            served: RwLock::default(),
             transport,
             admission,
             proofs,
             rate_limiter,
-            send_budget,
+            send_budget: SendBudget::default(),
             connections: Arc::default(),
             stopping,
-            caught_up,
             meters: Arc::default(),
             tracer: Arc::new(Tracer::new(traces)),
             gathered,
-            schedules: schedules::Shared::default(),
-            rates: rates::Shared::default(),
-            lanes: publish::Lanes::default(),
-            turns: routed::Turns::default(),
             access_watches: authenticate::Watches::default(),
-            idempotency: idempotency::Sessions::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
-            streams,
+            streams: TaskTracker::new(),
         };
         Self(Arc::new(shared))
-    }
-
-    /// What keeps the node within its bounds.
-    pub fn admission(&self) -> &Admission {
-        &self.0.admission
     }
 
     /// What is counted of the node's work.
@@ -201,27 +194,25 @@ impl Service {
 
     /// Whether the node is a member with a recovered state.
     pub fn is_member(&self) -> bool {
-        self.0.member.get().is_some()
+        self.0.is_member.load(Ordering::Acquire)
     }
 
     /// What a node needs to take requests, and whether it has it. A node that is drained counts as unready:
-    /// it is about to be taken down.
+    /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does not
+    /// take every node out of a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 6] {
-        let shard = self.0.shards.get(crate::shards::FIRST);
-        let of_shard = |holds: fn(&Shard) -> bool| shard.is_some_and(holds);
+        let (directory, all) = (&self.0.directory, self.all_served());
+        let is_confirmed = directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);
+        let any = |holds: fn(&Shard) -> bool| all.iter().any(|served| holds(&served.shard));
+        let is_drained = directory.peer_api().is_drained() || any(|shard| shard.replica.is_drained());
         [
             ("member", self.is_member()),
-            ("caught_up", self.0.caught_up.load(Ordering::Relaxed)),
-            ("leader_known", of_shard(|shard| shard.leadership.borrow().leader.is_some())),
-            ("in_touch", of_shard(|shard| shard.replica.is_in_touch())),
-            ("not_drained", of_shard(|shard| !shard.replica.is_drained())),
+            ("caught_up", directory.is_caught_up()),
+            ("leader_known", is_confirmed || any(|shard| shard.leadership.borrow().leader.is_some())),
+            ("in_touch", is_confirmed || any(|shard| shard.replica.is_in_touch())),
+            ("not_drained", self.is_member() && !is_drained),
             ("serving", !self.is_stopping()),
         ]
-    }
-
-    /// The node has what was committed when it came back.
-    pub fn mark_caught_up(&self) {
-        self.0.caught_up.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node is about to stop.
@@ -240,62 +231,18 @@ impl Service {
         self.0.streams.wait().await;
     }
 
-    /// From now on this member and its shard are served; a second call changes nothing.
-    pub fn serve(&self, me: Me, members: Members, shard: Shard) {
-        self.0.shards.serve(shard);
-        let _ = self.0.member.set((me, members));
+    /// From now on requests are admitted.
+    pub fn open(&self) {
+        self.0.is_member.store(true, Ordering::Release);
     }
 
-    /// Admits a request to a namespace; none named means the one called `default`.
-    ///
-    /// # Errors
-    /// See [`AdmitError`].
-    pub fn admit<'a>(
-        &'a self,
-        credentials: &'a Credentials,
-        namespace: String,
-    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
-        Box::pin(async move {
-            let context = self.admit_node(namespace)?;
-            let principal = self.authenticate(self.shard(&context)?, credentials).await?;
-            let context = Context::new(principal, context.namespace().to_owned(), context.shard());
-            self.let_ask(&context).await?;
-            Ok(context)
-        })
+    fn shard<'a>(&self, context: &'a Context) -> Result<&'a Shard, Unavailable> {
+        Ok(&context.served()?.shard)
     }
 
-    /// Admits another request that arrived together with an admitted one, without authenticating again.
-    ///
-    /// # Errors
-    /// See [`AdmitError`].
-    pub async fn admit_another(&self, first: &Context, namespace: String) -> Result<Context, AdmitError> {
-        let context = self.admit_node(namespace)?;
-        let context =
-            Context::new(first.principal().clone(), context.namespace().to_owned(), context.shard());
-        self.let_ask(&context).await?;
-        Ok(context)
-    }
-
-    /// Admits what the node does by itself, which may do everything.
-    ///
-    /// # Errors
-    /// The node is stopping, or no member yet.
-    pub fn admit_node(&self, namespace: String) -> Result<Context, Unavailable> {
-        if self.is_stopping() {
-            return Err(Unavailable::ShuttingDown);
-        }
-        let namespace = or_default(namespace);
-        let shard = self.0.shards.of(&namespace);
-        self.0.shards.get(shard).ok_or(Unavailable::Forming)?;
-        Ok(Context::new(Principal::Node, namespace, shard))
-    }
-
-    fn shard(&self, context: &Context) -> Result<&Shard, Unavailable> {
-        self.0.shards.get(context.shard()).ok_or(Unavailable::Forming)
-    }
-
-    fn member(&self) -> Result<&(Me, Members), Unavailable> {
-        self.0.member.get().ok_or(Unavailable::Forming)
+    /// The node's identity in the cluster.
+    fn me(&self) -> Result<&Me, Unavailable> {
+        self.0.directory.me()
     }
 
     /// Proposes a command and waits for its reply.

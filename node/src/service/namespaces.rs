@@ -1,6 +1,6 @@
 //! Namespace management and quotas.
 
-use quorate_machine::command::{PutNamespace, Quotas};
+use quorate_machine::command::{Placement, PutNamespace, Quotas};
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, NamespaceInfo};
 use quorate_machine::reply::Refusal;
@@ -8,6 +8,7 @@ use quorate_machine::reply::Refusal;
 use super::access::Need;
 use super::error::{CommandError, QueryError};
 use super::{Context, Service, bounded};
+use crate::shards::{FIRST, ShardId};
 
 /// Somebody else may change the namespace meanwhile, so often.
 const ATTEMPTS_MAX: u32 = 8;
@@ -23,6 +24,17 @@ pub struct NewQuotas {
     pub idempotency_keys: Option<u64>,
 }
 
+/// A namespace in a listing.
+#[derive(Debug, Clone)]
+pub struct Listed {
+    /// Its quotas, and what it holds.
+    pub info: NamespaceInfo,
+    /// The shard that holds it.
+    pub shard: ShardId,
+    /// False if that shard did not answer, so that the counts are unknown.
+    pub is_available: bool,
+}
+
 impl NewQuotas {
     fn over(self, old: Quotas) -> Quotas {
         let idempotency_keys = self.idempotency_keys.unwrap_or(old.idempotency_keys);
@@ -31,7 +43,7 @@ impl NewQuotas {
 }
 
 impl Service {
-    /// Creates a namespace.
+    /// Creates a namespace: in shard 0 if `partitions` is 0, and else in a data shard. Returns its shard.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -40,9 +52,16 @@ impl Service {
         context: &Context,
         name: String,
         quotas: NewQuotas,
-    ) -> Result<(), CommandError> {
-        let command = PutNamespace { name, revision: 0, quotas: Some(quotas.over(Quotas::default())) };
-        self.propose(context, command).await.map(drop)
+        partitions: u32,
+    ) -> Result<ShardId, CommandError> {
+        let quotas = quotas.over(Quotas::default());
+        match bounded("partitions", partitions, 0, 1)? {
+            0 => self
+                .propose(context, PutNamespace { name, revision: 0, quotas: Some(quotas) })
+                .await
+                .map(|_| FIRST),
+            _ => Box::pin(self.place_namespace(context, name, quotas)).await,
+        }
     }
 
     /// Replaces the quotas of a namespace if its revision is still this one; 0: whatever it is. Returns the
@@ -78,14 +97,28 @@ impl Service {
         context.permit(Need::Admin)?;
         let mut attempts = 0;
         loop {
-            let old = self.look_at(context, Need::Admin, name).await?;
-            let revision = if given == 0 { old.revision } else { given };
-            let quotas = quotas.map(|quotas| quotas.over(old.quotas));
+            let placed = self.query(context, [Need::Admin], |state| read::placement(state, name)).await;
+            let placed = placed.ok().and_then(|(placed, _)| placed);
+            let (old_revision, old_quotas) = match &placed {
+                Some(placed) if quotas.is_none() => {
+                    return Box::pin(self.delete_placed(context, placed.clone())).await.map(|()| 0);
+                }
+                Some(placed) => (placed.revision, placed.quotas),
+                None => {
+                    self.look_at(context, Need::Admin, name).await.map(|old| (old.revision, old.quotas))?
+                }
+            };
+            let revision = if given == 0 { old_revision } else { given };
+            let quotas = quotas.map(|quotas| quotas.over(old_quotas));
             attempts += 1;
             let command = PutNamespace { name: name.to_owned(), revision, quotas };
             match self.propose(context, command).await {
                 Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
                     if given == 0 && attempts < ATTEMPTS_MAX => {}
+                Ok(revision) if placed.is_some() => {
+                    self.0.directory.await_spread(self.shard(context)?).await;
+                    return Ok(revision);
+                }
                 done => return done,
             }
         }
@@ -117,8 +150,29 @@ impl Service {
         context: &Context,
         after: &str,
         limit: u32,
-    ) -> Result<(Vec<NamespaceInfo>, bool), QueryError> {
+    ) -> Result<(Vec<Listed>, bool), QueryError> {
         let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)? as usize;
+        let (stored, more) = self.stored_namespaces(context, after, limit).await?;
+        let catalogue = self.0.directory.catalogue_with(self.shard(context)?);
+        let is_wanted = |it: &&Placement| {
+            *it.name > *after && context.principal().permit(&it.name, Need::Something).is_ok()
+        };
+        let placed = catalogue.placements.iter().filter(is_wanted).take(limit + 1).cloned().collect();
+        let mut all = self.list_placed(placed).await;
+        all.extend(stored.into_iter().map(|info| Listed { info, shard: FIRST, is_available: true }));
+        all.sort_by(|one, other| one.info.name.cmp(&other.info.name));
+        let more = more || all.len() > limit;
+        all.truncate(limit);
+        Ok((all, more))
+    }
+
+    /// The same of those in the context's shard.
+    pub(super) async fn stored_namespaces(
+        &self,
+        context: &Context,
+        after: &str,
+        limit: usize,
+    ) -> Result<(Vec<NamespaceInfo>, bool), QueryError> {
         let (mut found, mut after): (Vec<NamespaceInfo>, String) = (Vec::new(), after.to_owned());
         loop {
             let look = |state: &quorate_storage::state::StateReader<'_>| read::namespaces(state, &after, 0);

@@ -211,10 +211,11 @@ impl Session {
         let (first_seq, count) = (batch.first_seq, batch.messages.len() as u64);
         self.service.enforce_rate_limit(&self.context, count).await;
         let bytes: usize = batch.messages.iter().map(|encoded| encoded.len() + MESSAGE_BYTES).sum();
-        let room = match self.service.admission().room(self.context.owner(), bytes).await {
-            Ok(room) => room,
-            Err(e) => return BatchOutcome::NotTaken(e.into()),
-        };
+        let room =
+            match async { self.context.served()?.admission.room(self.context.owner(), bytes).await }.await {
+                Ok(room) => room,
+                Err(e) => return BatchOutcome::NotTaken(e.into()),
+            };
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }

@@ -105,7 +105,7 @@ impl Service {
         let caller = context.principal().caller().unwrap_or_default();
         let key = (context.namespace().to_owned(), queue.clone(), caller.user, caller.revision);
         let (reply, stored) = oneshot::channel();
-        if self.0.lanes.add(&key, (message, reply))? {
+        if context.served()?.lanes.add(&key, (message, reply))? {
             self.0.streams.spawn(self.clone().write_lane(context.clone(), key));
         }
         let positions = vec![stored.await.unwrap_or(Err(CommandError::Unknown))?];
@@ -113,7 +113,7 @@ impl Service {
     }
 
     async fn write_lane(self, context: Context, key: LaneKey) {
-        while let Some(group) = self.0.lanes.take(&key) {
+        while let Some(group) = context.served().ok().and_then(|served| served.lanes.take(&key)) {
             // The callers of a group that is cut short get an unknown outcome.
             self.0.stopping.run_until_cancelled(Box::pin(self.write_group(&context, &key.1, group))).await;
         }

@@ -127,6 +127,14 @@ reasons! {
     VersionNotRead = "VERSION_NOT_READ", false, "upgrade or remove the member; `quorate cluster version` lists each member's versions";
     /// A member is unreachable or cannot perform the operation.
     MemberUnfit = "MEMBER_UNFIT", true, "check `quorate cluster status`, then retry or choose another member";
+    /// The namespace is in another shard.
+    WrongShard = "WRONG_SHARD", false, "send the request again with that shard in the `quorate-shard` header";
+    /// The request names no shard, and needs one.
+    ClientTooOld = "CLIENT_TOO_OLD", false, "upgrade the client, or set the `quorate-shard` header";
+    /// No such shard.
+    UnknownShard = "UNKNOWN_SHARD", false, "check the ids with `quorate shard list`";
+    /// A revocation is committed, but not in force in every shard yet.
+    ShardsLagging = "SHARDS_LAGGING", false, "do not repeat it; those shards may accept the old credentials until they reach shard 0, so check `quorate shard list`";
     /// An internal error.
     Internal = "INTERNAL", false, "check the node's log";
 }

@@ -34,8 +34,8 @@ impl Service {
     /// See [`LeadError`]. Any member can tell.
     pub async fn survivors(&self, context: &Context) -> Result<Vec<Survivor>, LeadError> {
         context.permit(Need::Admin)?;
-        let ((me, _), shard) = (self.member()?, self.shard(context)?);
-        let membership = shard.replica.membership();
+        let replica = &self.shard(context)?.replica;
+        let (me, membership) = (replica.me(), replica.membership());
         let asked = membership.members.iter().map(async |Member { id, peer }| {
             let account = peers::ask(&self.0.transport, me, &peer.peer_addr).await.ok();
             Survivor {
@@ -62,7 +62,7 @@ impl Service {
         if let Some(why) = unfit(chosen, &survivors) {
             return Err(Unfit::new(name, &why).into());
         }
-        let (me, _) = self.member()?;
+        let me = self.shard(context)?.replica.me();
         if chosen.id == me.node_id {
             self.shard(context)?.replica.end_to_recover();
             return Ok(());

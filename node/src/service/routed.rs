@@ -38,9 +38,9 @@ impl Service {
         command: Measured,
         cost: usize,
     ) -> Result<Transacted, CommandError> {
-        let turn = self.0.turns.of(context.namespace());
+        let turn = context.served()?.turns.of(context.namespace());
         loop {
-            let room = self.admission().room(context.owner(), cost).await?;
+            let room = context.served()?.admission.room(context.owner(), cost).await?;
             let _turn = turn.lock().await;
             match self.propose_with::<Transact>(context, command.clone(), room).await {
                 Err(CommandError::Refused(Refusal::Postponed)) => {}

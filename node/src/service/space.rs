@@ -16,9 +16,9 @@ impl Service {
         if !shard.leadership.borrow().mine {
             return Ok(()); // the proposal says who leads
         }
-        let (me, _) = self.member()?;
+        let Some(served) = self.served(shard.id()) else { return Ok(()) };
         let (log, state) = (shard.replica.log(), shard.replica.state());
-        Ok(self.admission().check_space(&me.name, log.room().tighter(state.room()))?)
+        Ok(served.admission.check_space(&self.me()?.name, log.room().tighter(state.room()))?)
     }
 
     /// For the reasons of failures that ranges give: a message may have kilobytes of them, so they are

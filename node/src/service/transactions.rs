@@ -213,7 +213,7 @@ impl Service {
         transaction.counts().check()?;
         self.let_publish(context, transaction.counts().messages as u64).await?;
         let cost = transaction.cost();
-        let room = self.admission().room(context.owner(), cost).await?;
+        let room = context.served()?.admission.room(context.owner(), cost).await?;
         let mut is_routed = false;
         for (queue, messages) in &mut transaction.publish {
             is_routed |= queue == quorate_terms::routing::EXCHANGES;

@@ -1,13 +1,15 @@
 //! Runs compaction and scrubbing (integrity checks) on a member's files, and compacts members automatically.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_raft::{Member, ReplicaStatus, SoFar, Upkeep, Work, ask_for_upkeep};
 
-use super::access::Need;
+use super::access::{Need, Principal};
 use super::cluster::NodeStatus;
 use super::error::{LeadError, Unfit};
 use super::lead::named;
+use super::served::Served;
 use super::{Context, Service};
 
 /// A member says within this how far it is.
@@ -24,7 +26,8 @@ impl Service {
     /// See [`LeadError`]. Any member can pass it on.
     pub async fn upkeep(&self, context: &Context, name: &str, upkeep: Upkeep) -> Result<SoFar, LeadError> {
         context.permit(Need::Admin)?;
-        let ((me, _), shard) = (self.member()?, self.shard(context)?);
+        let shard = self.shard(context)?;
+        let me = shard.replica.me();
         let membership = shard.replica.membership();
         let Member { id, peer } = named(&membership, name)?;
         let so_far = match *id == me.node_id {
@@ -35,32 +38,29 @@ impl Service {
     }
 
     /// While this node leads, it has members compacted that have more than so many bytes of free pages, one
-    /// at a time; 0: never.
-    pub fn keep_compact(&self, above_bytes: u64) {
-        if above_bytes == 0 {
-            return;
-        }
-        let service = self.clone();
-        let keeping = async move {
-            loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-                if let Err(LeadError::Unfit(why)) = service.compact_one(above_bytes).await {
-                    tracing::warn!("automatic compaction failed: {why}");
-                    tokio::time::sleep(FAILED_PAUSE).await;
-                }
+    /// at a time.
+    pub(super) async fn keep_compact(self, served: Arc<Served>, above_bytes: u64) {
+        let context = Context::new(Principal::Node, String::new(), Some(served));
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            if let Err(LeadError::Unfit(why)) = self.compact_one(&context, above_bytes).await {
+                tracing::warn!("automatic compaction failed: {why}");
+                tokio::time::sleep(FAILED_PAUSE).await;
             }
-        };
-        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(keeping));
+        }
     }
 
-    async fn compact_one(&self, above_bytes: u64) -> Result<(), LeadError> {
-        let context = self.admit_node(String::new())?;
-        let shard = self.shard(&context)?;
+    async fn compact_one(&self, context: &Context, above_bytes: u64) -> Result<(), LeadError> {
+        let shard = self.shard(context)?;
         shard.check_leader()?;
-        let accounts = self.accounts(&context).await?;
+        let mut accounts = self.ask_all(shard.replica.me(), &shard.replica.membership()).await;
+        accounts
+            .iter_mut()
+            .flat_map(|it| &mut it.replicas)
+            .for_each(|all| all.retain(|it| it.shard == shard.id()));
         let Some(name) = next_to_compact(&accounts, above_bytes) else { return Ok(()) };
         let upkeep = Upkeep { id: shard.time.now_ms(), work: Work::Compact };
-        while !self.upkeep(&context, name, upkeep).await?.done {}
+        while !self.upkeep(context, name, upkeep).await?.done {}
         Ok(())
     }
 }

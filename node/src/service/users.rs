@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::check_name;
-use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User};
+use quorate_machine::command::{ApiToken, Grant, Permission, PutUser, Resource, User, UserCopy};
 use quorate_machine::limits::{PAGE_MAX, PASSWORD_BYTES_MAX, TOKENS_MAX};
 use quorate_machine::read::{self, UserInfo};
 use quorate_machine::reply::Refusal;
@@ -10,7 +10,7 @@ use quorate_machine::versions::OWNERS;
 
 use super::access::credentials::{Secret, TOKEN_PREFIX};
 use super::access::{Need, Principal, Proof, Subject};
-use super::error::{CommandError, Overload, QueryError};
+use super::error::{CommandError, Overload, QueryError, Unavailable};
 use super::{Context, Service, bounded, or_default};
 
 /// Somebody else may change the user meanwhile, so often.
@@ -58,7 +58,9 @@ impl Service {
         let mut user = User { password: self.password(&name, change.password).await?, ..User::default() };
         change.grant.into_iter().for_each(|one| grant(&mut user.grants, one));
         user.tokens.extend(token.map(|(name, hash)| ApiToken { name, hash, expires_ms: 0 }));
-        self.propose(context, PutUser { name, revision: 0, user: Some(user) }).await.map(drop)
+        let done = self.propose(context, PutUser { name, revision: 0, user: Some(user) }).await.map(drop);
+        // The first user ends the access without credentials.
+        self.spread(context, done, *context.principal() == Principal::Anyone).await
     }
 
     /// Changes the password or the grants of a user. A new password ends the sessions of the old one.
@@ -87,7 +89,8 @@ impl Service {
             more.iter().cloned().for_each(|one| grant(&mut user.grants, one));
             Ok(())
         };
-        self.change_user(context, name, changed).await
+        let done = self.change_user(context, name, changed).await;
+        self.spread(context, done, password.is_some() || !less.is_empty()).await
     }
 
     /// Deletes a user.
@@ -96,9 +99,11 @@ impl Service {
     /// See [`CommandError`].
     pub async fn delete_user(&self, context: &Context, name: &str) -> Result<(), CommandError> {
         context.permit(Need::Admin)?;
-        let found = self.user(context, Need::Admin, name).await?;
-        let gone = PutUser { name: found.name, revision: found.revision, user: None };
-        self.propose(context, gone).await.map(drop)
+        let delete = async {
+            let found = self.user(context, Need::Admin, name).await?;
+            self.propose(context, PutUser { name: found.name, revision: found.revision, user: None }).await
+        };
+        self.spread(context, delete.await.map(drop), true).await
     }
 
     /// Users by name, and whether there are more.
@@ -143,7 +148,7 @@ impl Service {
             user.tokens.push(ApiToken { name: name.clone(), hash: hash.clone(), expires_ms });
             Ok(())
         };
-        self.change_user(context, user, changed).await
+        self.spread(context, self.change_user(context, user, changed).await, false).await
     }
 
     /// A new token for a user, in the format that clients make. It is valid once its hash is stored.
@@ -163,7 +168,7 @@ impl Service {
             user.tokens.retain(|token| token.name != name);
             if user.tokens.len() < before { Ok(()) } else { Err(Refusal::UnknownToken(name.to_owned())) }
         };
-        self.change_user(context, user, changed).await
+        self.spread(context, self.change_user(context, user, changed).await, true).await
     }
 
     /// Revokes the token that the caller presented, which needs no permission.
@@ -177,7 +182,7 @@ impl Service {
             user.tokens.retain(|token| token.name != *name);
             Ok(())
         };
-        self.change_user(&context.vouched(true), &me.name, changed).await
+        self.spread(context, self.change_user(&context.vouched(true), &me.name, changed).await, true).await
     }
 
     /// The user who asks, as it is now; `None` if there are no users.
@@ -186,7 +191,16 @@ impl Service {
     /// See [`QueryError`].
     pub async fn who_am_i(&self, context: &Context) -> Result<Option<(UserInfo, Proof)>, QueryError> {
         let Principal::User(me) = context.principal() else { return Ok(None) };
-        Ok(Some((self.user(context, Need::Nothing, &me.name).await?, me.by.clone())))
+        if !self.has_data_shards() {
+            return Ok(Some((self.user(context, Need::Nothing, &me.name).await?, me.by.clone())));
+        }
+        // Logins to data shards must work while shard 0 has no leader.
+        let copy =
+            self.0.directory.catalogue().user(&me.name).filter(|copy| copy.id == me.caller.user).cloned();
+        let Some(UserCopy { name, id, revision, user: Some(user) }) = copy else {
+            return Err(Unavailable::AccessChanged.into());
+        };
+        Ok(Some((UserInfo { id, revision, name, user }, me.by.clone())))
     }
 
     /// Whether a user has a permission. Whoever asks is the user, or an administrator.
@@ -242,6 +256,25 @@ impl Service {
                 done => return done.map(drop),
             }
         }
+    }
+
+    /// Waits until a change of a user has reached the nodes, and a revocation every data shard.
+    async fn spread(
+        &self,
+        context: &Context,
+        done: Result<(), CommandError>,
+        revokes: bool,
+    ) -> Result<(), CommandError> {
+        // A repeated revocation finds nothing left to revoke, and has to wait all the same.
+        let is_repeated =
+            matches!(done, Err(CommandError::Refused(Refusal::UnknownUser(_) | Refusal::UnknownToken(_))));
+        let (directory, first) = (&self.0.directory, self.shard(context)?);
+        if revokes && (done.is_ok() || is_repeated && directory.is_revoking()) {
+            Box::pin(directory.await_revoked(first)).await?;
+        } else if done.is_ok() {
+            Box::pin(directory.await_spread(first)).await;
+        }
+        done
     }
 
     /// The hash of a new password; empty for none.

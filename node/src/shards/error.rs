@@ -18,6 +18,16 @@ pub enum Unavailable {
     ShuttingDown,
     /// The user who asks, or what it may do, was changed meanwhile.
     AccessChanged,
+    /// The namespace is in this other shard.
+    WrongShard(u32),
+    /// The request needs a client that knows of shards. The namespace, if any, is in this one.
+    ClientTooOld(u32),
+    /// There is no such shard.
+    UnknownShard(u32),
+    /// This other shard, which the request needs, has no leader.
+    ShardDown(u32),
+    /// The node's copy of the users is older than it may be.
+    CatalogueOutdated,
 }
 
 /// Why a proposal or a look at the state came to nothing.

@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_machine::command::{Measured, Op};
 use quorate_machine::reply::Refusal;
-use quorate_raft::{Leadership, NotDone, Replica};
+use quorate_raft::{Leadership, Member, NotDone, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::state::{State, StateReader};
 use tokio::sync::watch;
 
+use super::ShardId;
 use super::delivery::Hub;
 use super::error::{ShardError, Unavailable};
 use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
@@ -46,6 +47,23 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// Which shard it is.
+    pub fn id(&self) -> ShardId {
+        self.replica.me().shard
+    }
+
+    /// Whether this node leads it.
+    pub fn leads(&self) -> bool {
+        self.leadership.borrow().mine
+    }
+
+    /// The leader, if it is another member.
+    pub fn other_leader(&self) -> Option<Member> {
+        let leader = self.leadership.borrow().leader;
+        let leader = leader.filter(|id| *id != self.replica.node_id())?;
+        self.replica.membership().members.into_iter().find(|member| member.id == leader)
+    }
+
     /// An error that names the leader, unless this node leads.
     pub fn check_leader(&self) -> Result<(), Unavailable> {
         let now = self.leadership.borrow().clone();

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::identity::{self, Identity, sync_dir};
 use crate::owner::OWNER_FILE;
 use crate::preflight;
+use crate::shard_dirs::SHARDS;
 
 pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const LOG: &str = "log";
@@ -97,7 +98,7 @@ impl DataDir {
         if path.join(RESTORING).exists() {
             let (path, lock) = enter(path)?;
             if check_restored(&path).is_err() {
-                remove(&path, is_data)?;
+                remove(&path, |name| is_data(name) || name == SHARDS)?;
                 remove(&path, |name| name == RESTORING)?;
             }
             return Self::load(path, lock);
@@ -318,7 +319,7 @@ impl DataDir {
 
     /// Moves everything in `path` into a directory beside it called `aside-<n>`, so that the node can come
     /// back as a new member, and keeps the evidence. Returns where it went. It is never called without being
-    /// asked for.
+    /// asked for. The replicas of data shards stay.
     ///
     /// # Errors
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -332,7 +333,7 @@ impl DataDir {
         // The identity goes last: until then a crash leaves a directory that still says whose it is.
         let (last, first): (Vec<_>, Vec<_>) = names
             .into_iter()
-            .filter(|n| n != LOCK && !n.starts_with(ASIDE))
+            .filter(|n| n != LOCK && n != SHARDS && !n.starts_with(ASIDE))
             .partition(|n| n.starts_with(IDENTITY));
         for name in first.into_iter().chain(last) {
             let from = path.join(&name);
@@ -415,7 +416,7 @@ fn make(path: &Path) -> Result<(), Error> {
     new.into_iter().try_for_each(|made| sync_dir(&above(made)))
 }
 
-fn take_lock(path: &Path) -> Result<File, Error> {
+pub(crate) fn take_lock(path: &Path) -> Result<File, Error> {
     let at = path.join(LOCK);
     let failed = |e: std::io::Error| Error::io("locking", &at, &e);
     let lock = File::options().create(true).truncate(false).write(true).open(&at).map_err(failed)?;
@@ -426,7 +427,7 @@ fn take_lock(path: &Path) -> Result<File, Error> {
     }
 }
 
-fn names(path: &Path) -> Result<Vec<String>, Error> {
+pub(crate) fn names(path: &Path) -> Result<Vec<String>, Error> {
     let failed = |e: std::io::Error| Error::io("listing", path, &e);
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {

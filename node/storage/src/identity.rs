@@ -21,6 +21,8 @@ use crate::error::Error;
 pub const FORMAT: u16 = 1;
 /// Longest name of a node, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
+/// [`Identity::joined_at`] of a data node, which is in no membership of shard 0.
+pub const DATA_NODE: u64 = u64::MAX;
 const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
 pub(crate) const COPIES: [&str; 2] = ["identity.a", "identity.b"];

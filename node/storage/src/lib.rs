@@ -42,6 +42,7 @@ mod map;
 mod owner;
 mod preallocate;
 mod preflight;
+pub mod shard_dirs;
 pub mod space;
 mod space_retry;
 pub mod state;

@@ -296,6 +296,26 @@ bugs! {
     ConfirmBeforeCommit = "confirm-before-commit", "P1";
     /// The gateway commits the publishes of a transaction without its acknowledgements, which follow later.
     CommitInParts = "commit-in-parts", "P6";
+
+    // Shards.
+    /// A data shard serves requests before its copy of the catalogue is as new as its node's.
+    ServesBeforeSync = "serves-before-sync", "P13";
+    /// A leader whose node has an older catalogue than its shard copies that over the newer one.
+    OlderCatalogueApplied = "older-catalogue-applied", "P13";
+    /// A revocation is confirmed before every shard has applied it.
+    RevokeReturnsEarly = "revoke-returns-early", "P13";
+    /// A node that has lost its replica founds the shard again, and the catalogue follows it.
+    ShardFoundedTwice = "shard-founded-twice", "P1";
+    /// A node deletes a replica that the catalogue omits, though it is still a member.
+    DeletedOnCatalogueAlone = "deleted-on-catalogue-alone", "P1";
+    /// A move removes the old voter before the new one votes.
+    VoterRemovedFirst = "voter-removed-first", "P1";
+    /// Replicas are placed without regard to zones.
+    ZoneIgnored = "zone-ignored", "P11";
+    /// An upgrade is finalized without asking the data nodes.
+    FinalizeSkipsDataNode = "finalize-skips-data-node", "P11";
+    /// A restarted node is ready while replicas of data shards are still behind.
+    ReadyBeforeAllReplicas = "ready-before-all-replicas", "P11";
 }
 
 impl Bug {

@@ -25,6 +25,15 @@ pub struct Histogram {
     pub classes: Vec<(f64, u64)>,
 }
 
+impl Histogram {
+    /// The values of both. They must have the same classes.
+    #[must_use]
+    pub fn merged(mut self, other: Self) -> Self {
+        self.classes.iter_mut().zip(other.classes).for_each(|(class, (_, count))| class.1 += count);
+        Self { count: self.count + other.count, sum: self.sum + other.sum, ..self }
+    }
+}
+
 impl Meter {
     /// Nothing yet. The first class has what is at most `first`, which is not 0.
     pub const fn new(first: u64) -> Self {

@@ -9,14 +9,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_client::{Client, Error};
+use quorate_machine::Versions;
 
 use super::orders::{self, Books};
+use super::shards::{Invariants, Tenant};
 use crate::disk::{Failure, Image, Loss};
 use crate::faults::leader;
 use crate::plan::Plan;
 use crate::seed::Rng;
-use crate::world::{DiskSpeed, Phase, World, WorldOptions};
+use crate::world::{Cause, DiskSpeed, Phase, World, WorldOptions};
 
+/// The members of shard 0.
 pub(super) const NODES: Range<usize> = 0..3;
 /// The hosts of the two clients.
 pub(super) const LOAD: usize = 0;
@@ -34,6 +37,21 @@ pub(super) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
+/// What a drill's cluster is made of.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    /// Nodes beyond [`NODES`]. They are down until the drill lets them start.
+    pub data_nodes: usize,
+    /// The format version that the members of shard 0 begin with.
+    pub format: u32,
+    /// There are zones, and clients for three more namespaces.
+    pub is_sharded: bool,
+}
+
+impl Shape {
+    pub const ONE_SHARD: Self = Self { data_nodes: 0, format: Versions::OWN.writes, is_sharded: false };
+}
+
 /// The cluster, workload and operator client of a drill.
 pub(super) struct Stage {
     pub world: World,
@@ -43,10 +61,13 @@ pub(super) struct Stage {
     pub kept_down: BTreeSet<usize>,
     /// Those that met a disk operation.
     pub power_failures: u64,
+    /// The namespaces in data shards.
+    pub tenants: Vec<Tenant>,
+    pub invariants: Option<Invariants>,
 }
 
 impl Stage {
-    pub fn new(seed: u64, snapshot_rate: u64, dir: &Path) -> Outcome<Self> {
+    pub fn new(seed: u64, snapshot_rate: u64, shape: Shape, dir: &Path) -> Outcome<Self> {
         let plan = Plan::of_kinds(seed, NODES.len(), &[], Duration::ZERO);
         let world = World::new(&WorldOptions {
             raft: quorate_raft::Settings {
@@ -59,11 +80,17 @@ impl Stage {
             // A node that finds damage must not get over it unseen.
             rejoin: false,
             nodes_move: true,
-            program: quorate_machine::Versions::OWN,
-            ..plan.world(dir, 2)
+            program: Versions::OWN,
+            nodes: NODES.len() + shape.data_nodes,
+            voters_max: shape.is_sharded.then_some(NODES.len()),
+            ..plan.world(dir, if shape.is_sharded { 5 } else { 2 })
         });
-        let (books, kept_down, power_failures) = Default::default();
-        let mut stage = Self { world, books, rng: Rng::new(seed, "drill"), kept_down, power_failures };
+        let first = Versions { reads_to: shape.format, writes: shape.format, ..Versions::OWN };
+        world.nodes[NODES].iter().for_each(|node| node.install(first));
+        let (books, power_failures, tenants) = Default::default();
+        let (kept_down, rng) = ((NODES.end..world.nodes.len()).collect(), Rng::new(seed, "drill"));
+        let invariants = shape.is_sharded.then(Invariants::default);
+        let mut stage = Self { world, books, rng, kept_down, power_failures, tenants, invariants };
         stage.ask("create the queues", orders::open)?;
         let books = Rc::clone(&stage.books);
         stage.assign(LOAD, move |client| Rc::clone(&books).work(client));
@@ -83,11 +110,14 @@ impl Stage {
     }
 
     fn step(&mut self) -> Outcome {
-        for node in NODES {
+        for node in 0..self.world.nodes.len() {
             let host = &self.world.nodes[node];
             match host.phase() {
-                Phase::Ended(ended) => return Err(format!("{} has ended: {}", host.name(), ended.says)),
-                Phase::Down if !self.kept_down.contains(&node) && self.rng.percent(1) => {
+                // Only a drill removes a data node, and it clears the disk afterwards.
+                Phase::Ended(ended) if ended.cause != Cause::Removed || NODES.contains(&node) => {
+                    return Err(format!("{} has ended: {}", host.name(), ended.says));
+                }
+                Phase::Down | Phase::Ended(_) if !self.kept_down.contains(&node) && self.rng.percent(1) => {
                     self.world.start(node)
                 }
                 _ => {}
@@ -99,7 +129,9 @@ impl Stage {
         let has_failed = |loss: &Loss| *loss != Loss::Nothing;
         self.power_failures +=
             armed.iter().filter_map(|disk| disk.borrow().lost()).filter(has_failed).count() as u64;
-        self.books.broken.take().map_or(Ok(()), Err)
+        self.invariants.iter_mut().try_for_each(|invariants| invariants.look(&self.world))?;
+        let of_tenant = |it: &Tenant| it.books.broken.take().map(|what| format!("in {}: {what}", it.name));
+        self.books.broken.take().or_else(|| self.tenants.iter().find_map(of_tenant)).map_or(Ok(()), Err)
     }
 
     pub fn until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Outcome {

@@ -21,6 +21,7 @@ mod recover;
 mod relocate;
 mod restore;
 mod revoke;
+mod shards;
 mod snapshot;
 mod stale;
 mod upgrade;
@@ -33,7 +34,7 @@ use quorate_simpoint::Bug;
 
 use crate::interpose;
 use crate::probe::Points;
-use harness::{Outcome, Stage};
+use harness::{Outcome, Shape, Stage};
 
 /// What is practised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -76,6 +77,12 @@ pub(crate) enum Drill {
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
+    /// Random faults while data shards are created, moved and repaired, and nodes come and go.
+    Shards,
+    /// Revocations, moves, upgrades and outages that depend on a shard's copy of the catalogue.
+    Catalogue,
+    /// The recovery of a data shard and of shard 0, and the restore of all shards.
+    ShardLoss,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -89,7 +96,13 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
     }
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let rate = if drill == Drill::Snapshot { snapshot::RATE } else { 0 };
-    let (stage, mut table) = (&mut Stage::new(seed, rate, dir)?, String::new());
+    let shape = match drill {
+        Drill::Shards => shards::chaos::shape(seed),
+        Drill::Catalogue => shards::catalogue::SHAPE,
+        Drill::ShardLoss => shards::loss::SHAPE,
+        _ => Shape::ONE_SHARD,
+    };
+    let (stage, mut table) = (&mut Stage::new(seed, rate, shape, dir)?, String::new());
     match drill {
         Drill::Restore => restore::run(stage),
         Drill::Backups => backups::run(stage),
@@ -110,9 +123,13 @@ pub(crate) fn run(drill: Drill, seed: u64, days: u64, bug: Option<Bug>, dir: &Pa
         Drill::Amqp => amqp::run(stage),
         Drill::Conservation => conservation::run(stage),
         Drill::Jobs => jobs::run(stage),
+        Drill::Shards => shards::chaos::run(stage),
+        Drill::Catalogue => shards::catalogue::run(stage),
+        Drill::ShardLoss => shards::loss::run(stage),
         Drill::Year => year::run(stage, days).map(|months| table = months),
     }?;
     stage.audit()?;
-    let (orders, failures) = (stage.books.published.get(), stage.power_failures);
+    let of_tenants: u64 = stage.tenants.iter().map(|tenant| tenant.books.published.get()).sum();
+    let (orders, failures) = (stage.books.published.get() + of_tenants, stage.power_failures);
     Ok(format!("{table}clean: {orders} orders, {failures} power failures, {:?}", stage.world.elapsed()))
 }

@@ -195,6 +195,7 @@ impl Plan {
         WorldOptions {
             seed: self.seed,
             nodes: self.nodes,
+            voters_max: None,
             clients,
             dir: dir.to_owned(),
             latency: self.latency,

@@ -74,6 +74,7 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
 fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
     let ms = Duration::from_millis;
     WorldOptions {
+        voters_max: None,
         seed,
         nodes: NODES,
         clients: Workload::clients(plan),

@@ -40,6 +40,8 @@ pub(crate) const DISK_RESERVE_BYTES: u64 = 16 << 20;
 pub(crate) struct WorldOptions {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
+    /// If set, the nodes beyond this many join as data nodes, and each two nodes share a zone.
+    pub(crate) voters_max: Option<usize>,
     pub(crate) clients: usize,
     /// Where the disks are; made and removed by the caller.
     pub(crate) dir: PathBuf,

@@ -5,13 +5,14 @@ use std::future::pending;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use quorate_machine::Versions;
 use quorate_node::backups::Schedule;
-use quorate_node::config::Config;
+use quorate_node::config::{Config, Sharding};
 use quorate_node::service::Service;
 use quorate_node::shards::Shard;
 use quorate_node::{Components, Node, StartError, offline, pod};
@@ -78,7 +79,7 @@ pub(crate) struct NodeHost {
     /// What the disk holds while nothing runs.
     image: RefCell<Option<Image>>,
     /// While it runs.
-    shard: RefCell<Option<(Shard, Service, tokio::runtime::Handle)>>,
+    shard: RefCell<Option<(Option<Shard>, Service, tokio::runtime::Handle)>>,
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
@@ -157,9 +158,14 @@ impl NodeHost {
         matches!(*self.phase.borrow(), Phase::Starting | Phase::Running)
     }
 
-    /// The running node's only shard.
+    /// The running node's replica of shard 0.
     pub(crate) fn shard(&self) -> Option<Shard> {
-        self.shard.borrow().as_ref().map(|(shard, ..)| shard.clone())
+        self.shard.borrow().as_ref().and_then(|(shard, ..)| shard.clone())
+    }
+
+    /// The running node's service, which knows all its replicas.
+    pub(crate) fn service(&self) -> Option<Service> {
+        self.shard.borrow().as_ref().map(|(_, service, _)| service.clone())
     }
 
     /// Starts a task in the node's process, if it runs.
@@ -347,7 +353,7 @@ impl NodeHost {
     async fn run(&self, config: Config, parts: Components, stop: &Notify) -> Result<(), Ended> {
         let node = Node::start(config.clone(), parts.clone()).await.map_err(|e| Ended::before_it_ran(&e))?;
         *self.shard.borrow_mut() =
-            Some((node.shard().clone(), node.service().clone(), tokio::runtime::Handle::current()));
+            Some((node.replica(0), node.service().clone(), tokio::runtime::Handle::current()));
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
         let (give, orders) = mpsc::unbounded_channel();
@@ -355,8 +361,8 @@ impl NodeHost {
         let ended = tokio::select! {
             biased;
             () = stop.notified() => Ok(()),
-            why = node.shard().replica.ended() => Err(Ended::while_it_ran(&why)),
-            () = obey(node.shard().clone(), node.service().clone(), orders) => Ok(()),
+            why = node.ended() => Err(Ended::while_it_ran(&why)),
+            () = obey(node.replica(0), node.service().clone(), orders) => Ok(()),
         };
         *self.shard.borrow_mut() = None;
         if ended.is_ok() {
@@ -381,12 +387,21 @@ impl NodeHost {
     fn parts(&self) -> (Config, Components) {
         let (clients, peers) = self.reach.ports(self.id);
         let listed = |id| (node_name(id), format!("{}:{}", node_name(id), self.reach.ports(id).1));
+        let members = self.options.voters_max.unwrap_or(self.options.nodes);
         let config = Config {
             client_addr: format!("0.0.0.0:{clients}"),
             peer_addr: format!("0.0.0.0:{peers}"),
             http_addr: "0.0.0.0:7402".into(),
             insecure: true,
-            bootstrap: (0..self.options.nodes).map(listed).collect(),
+            bootstrap: (0..members).map(listed).collect(),
+            join: (0..members).filter(|_| self.id >= members).map(|id| listed(id).1).collect(),
+            advertise_peer_addr: (self.id >= members).then(|| listed(self.id).1),
+            sharding: self.options.voters_max.map_or_else(Sharding::default, |voters_max| Sharding {
+                zone: format!("z{}", self.id / 2),
+                voters_max,
+                replace_after: Duration::from_secs(10),
+                ..Sharding::default()
+            }),
             raft: self.options.raft.clone(),
             disk_reserve_bytes: self.options.disk_reserve_bytes,
             map_bytes_max: self.options.map_bytes_max,
@@ -430,7 +445,8 @@ impl NodeHost {
 }
 
 /// Carries out orders, one after the other, until there will be none any more.
-async fn obey(shard: Shard, service: Service, mut orders: mpsc::UnboundedReceiver<Order>) {
+async fn obey(shard: Option<Shard>, service: Service, mut orders: mpsc::UnboundedReceiver<Order>) {
+    let Some(shard) = shard else { return pending().await };
     while let Some(order) = orders.recv().await {
         match order {
             Order::HandOver => shard.replica.hand_over(quorate_raft::HAND_OVER_TIMEOUT).await,

@@ -4,11 +4,27 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test};
 
-pub const DRILLS: [(&str, &[&str]); 19] = [
+pub const DRILLS: [(&str, &[&str]); 22] = [
     ("neighbours", &["request-budget-shared"]),
     ("amqp", &["confirm-before-commit", "commit-in-parts", "dead-letter-stays"]),
     ("conservation", &["blocked-copy-dropped", "heir-ignored", "stopped-binding-skipped"]),
     ("jobs", &["burst-refilled-early", "cancelled-shown-as-done"]),
+    ("shards", &[]),
+    (
+        "catalogue",
+        &[
+            "serves-before-sync",
+            "older-catalogue-applied",
+            "revoke-returns-early",
+            "shard-founded-twice",
+            "deleted-on-catalogue-alone",
+            "voter-removed-first",
+            "zone-ignored",
+            "finalize-skips-data-node",
+            "ready-before-all-replicas",
+        ],
+    ),
+    ("shard-loss", &["lost-numbers-reused"]),
     ("restore", &["backup-of-flushed", "half-restore-starts", "lost-numbers-reused"]),
     ("backups", &["last-backup-ignored"]),
     ("recover", &["lost-numbers-reused"]),

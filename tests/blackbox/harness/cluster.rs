@@ -14,6 +14,8 @@ use super::{Command, Node, Output, runtime, s, until};
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
+    /// That of its commands, if not the default.
+    namespace: Option<String>,
 }
 
 /// One line of `cluster status`.
@@ -21,6 +23,8 @@ pub struct Cluster {
 pub struct Replica {
     /// The node.
     pub name: String,
+    /// The shard.
+    pub shard: u64,
     /// The id that the cluster gave it.
     pub id: u64,
     /// `leader`, `follower`, `learner`, `candidate` or `unreachable`.
@@ -57,7 +61,7 @@ impl Cluster {
     pub fn prepare(count: usize, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = (1..=count).map(|i| Node::new(&format!("n{i}"), dir.path())).collect();
-        let mut cluster = Self { nodes, dir };
+        let mut cluster = Self { nodes, dir, namespace: None };
         cluster.set_flags(flags);
         cluster
     }
@@ -121,7 +125,18 @@ impl Cluster {
 
     /// A command that knows every node.
     pub fn command(&self, args: &[&str]) -> Command {
-        Command::new(&self.endpoints(), args)
+        let command = Command::new(&self.endpoints(), args);
+        self.namespace.iter().fold(command, |command, name| command.env("QUORATE_NAMESPACE", Path::new(name)))
+    }
+
+    /// From now on its commands and a new [`Load`](super::Load) use this namespace.
+    pub fn use_namespace(&mut self, name: &str) {
+        self.namespace = Some(name.into());
+    }
+
+    /// See [`Self::use_namespace`].
+    pub fn namespace(&self) -> &str {
+        self.namespace.as_deref().unwrap_or("default")
     }
 
     /// Runs a command to its end.
@@ -147,6 +162,7 @@ impl Cluster {
         let number = |line: &Value, key: &str| line[key].as_u64().unwrap_or_default();
         let replica = |line: &Value| Replica {
             name: text(line, "name"),
+            shard: number(line, "shard"),
             id: number(line, "id"),
             role: text(line, "role"),
             term: number(line, "term"),
@@ -241,15 +257,29 @@ impl Cluster {
         let what = "all members at the same index";
         let status = until(what, s(60), || {
             seen = self.status();
-            let last = seen.iter().map(|r| r.last).max()?;
-            let there = |r: &Replica| r.role != "unreachable" && r.applied == last;
+            let first = |r: &Replica| seen.iter().find(|other| other.shard == r.shard).expect("itself");
+            let last = |r: &Replica| {
+                seen.iter().filter(|other| other.shard == r.shard).map(|other| other.last).max()
+            };
             let index = |r: &Replica| r.digest.split(':').next().map(str::to_owned);
-            let same_index = seen.iter().all(|r| index(r) == index(&seen[0]));
-            (seen.len() == self.nodes.len() && seen.iter().all(there) && same_index).then(|| seen.clone())
+            let there = |r: &Replica| {
+                r.role != "unreachable" && Some(r.applied) == last(r) && index(r) == index(first(r))
+            };
+            let count = |shard| seen.iter().filter(|r| r.shard == shard).count();
+            let is_whole = match seen.iter().any(|r| r.shard != 0) {
+                true => seen.iter().all(|r| count(r.shard) >= self.nodes.len().min(3)),
+                false => seen.len() == self.nodes.len(),
+            };
+            (is_whole && seen.iter().all(there)).then(|| seen.clone())
         });
-        let digest = &status[0].digest;
-        assert!(digest.split_once(':').is_some_and(|(_, hex)| !hex.is_empty()), "a digest: {status:#?}");
-        assert!(status.iter().all(|r| r.digest == *digest), "P10: the same index, other states: {status:#?}");
+        for replica in &status {
+            assert!(
+                replica.digest.split_once(':').is_some_and(|(_, hex)| !hex.is_empty()),
+                "a digest: {status:#?}"
+            );
+            let is_same = |other: &Replica| other.shard != replica.shard || other.digest == replica.digest;
+            assert!(status.iter().all(is_same), "P10: the same index, other states: {status:#?}");
+        }
         status
     }
 }

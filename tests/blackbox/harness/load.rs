@@ -29,6 +29,7 @@ pub struct Load {
 
 struct Shared {
     endpoints: String,
+    namespace: String,
     began: Instant,
     is_over: AtomicBool,
     history: Mutex<History>,
@@ -42,8 +43,13 @@ impl Load {
             cluster.quorate(&command.split(' ').collect::<Vec<_>>()).ok();
         }
         let (is_over, history) = Default::default();
-        let shared =
-            Arc::new(Shared { endpoints: endpoints.into(), began: Instant::now(), is_over, history });
+        let shared = Arc::new(Shared {
+            endpoints: endpoints.into(),
+            namespace: cluster.namespace().into(),
+            began: Instant::now(),
+            is_over,
+            history,
+        });
         let runtime = runtime();
         let publishers = (0..KEYS).map(|key| runtime.spawn(shared.clone().publish(key))).collect();
         (0..KEYS).for_each(|_| drop(runtime.spawn(shared.clone().work())));
@@ -100,7 +106,12 @@ impl Load {
 
 impl Shared {
     fn client(&self) -> Client {
-        Client::builder().endpoints(self.endpoints.split(',')).timeout(s(30)).build().expect("a client")
+        Client::builder()
+            .endpoints(self.endpoints.split(','))
+            .namespace(&self.namespace)
+            .timeout(s(30))
+            .build()
+            .expect("a client")
     }
 
     async fn publish(self: Arc<Self>, key: u8) {

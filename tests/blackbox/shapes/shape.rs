@@ -110,6 +110,7 @@ fn nested(name: &str) -> Option<&'static str> {
         "options" => OPTIONS,
         "stat" => STAT,
         "failure" => FAILURE,
+        "move" => "shard:number from:text|null to:text|null leadership?:bool",
         "range" => RANGE,
         "quotas" => QUOTAS,
         "token" | "tokens" => TOKEN,

@@ -16,7 +16,7 @@ const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/src/service/metrics/table.rs";
 
 /// Three nodes that do well: a metric with its labels, its value on n1, which leads, and on the others.
-const WELL: [(&str, &str, &str); 30] = [
+const WELL: [(&str, &str, &str); 31] = [
     ("quorate_build_info commit=1", "1", "1"),
     ("quorate_cluster_info cluster_id=c1", "1", "1"),
     ("quorate_ready check=in_touch", "1", "1"),
@@ -33,6 +33,7 @@ const WELL: [(&str, &str, &str); 30] = [
     ("quorate_member_clock_ahead_seconds shard=0 member=n2 role=voter", "-0.02", ""),
     ("quorate_member_clock_ahead_seconds shard=0 member=n3 role=voter", "0.3", ""),
     ("quorate_refusing_new_bytes shard=0", "0", ""),
+    ("quorate_catalogue_age_seconds", "0", "1"),
     ("quorate_certificate_expiry_timestamp_seconds", "9000000", "0"),
     ("quorate_failed_logins_total", "7", "0"),
     ("quorate_failed_backups_total", "4", "0"),
@@ -54,7 +55,7 @@ const WELL: [(&str, &str, &str); 30] = [
 /// Then the alerts that fire after so many minutes. In the eighth there are none yet.
 type Case = (&'static [(&'static str, &'static str)], &'static [(u32, &'static [&'static str])]);
 
-const CASES: [Case; 33] = [
+const CASES: [Case; 44] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -199,6 +200,66 @@ const CASES: [Case; 33] = [
     (
         &[("n1 quorate_queue_oldest_age_seconds", "20x9 4000+60x19 20x30")],
         &[(22, &["QuorateQueueBehind"]), (35, &[])],
+    ),
+    // One of a data shard's three voters is silent, though it answers in shard 0, which has five.
+    (
+        &[
+            ("n1 quorate_members", "5x60"),
+            ("n2 quorate_members shard=1 role=voter", "3x60"),
+            ("n2 quorate_member_answers shard=1 member=n3 role=voter", "1x9 0x19 1x30"),
+        ],
+        &[(22, &["QuorateMemberSilent", "QuorateQuorumCritical"]), (35, &[])],
+    ),
+    // Two nodes are silent, but no shard has both.
+    (
+        &[
+            ("n1 quorate_members", "5x60"),
+            ("n1 quorate_member_answers shard=0 member=n3", "1x9 0x50"),
+            ("n2 quorate_members shard=1 role=voter", "5x60"),
+            ("n2 quorate_member_answers shard=1 member=n6 role=voter", "1x9 0x50"),
+        ],
+        &[(30, &["QuorateMemberSilent"])],
+    ),
+    // A data shard's leader has lost its majority, and its node is in touch through shard 0.
+    (
+        &[
+            ("n2 quorate_leader shard=1", "1x60"),
+            ("n2 quorate_members shard=1 role=voter", "3x60"),
+            ("n2 quorate_member_answers shard=1 member=n4 role=voter", "1x9 0x3 1x30"),
+            ("n2 quorate_member_answers shard=1 member=n5 role=voter", "1x9 0x3 1x30"),
+        ],
+        &[(12, &["QuorateNoLeader"]), (20, &[])],
+    ),
+    // All nodes of a data shard are down.
+    (
+        &[
+            ("n4 quorate_ready check=in_touch", "1x9 stale _x18 1x30"),
+            ("n4 quorate_leader shard=1", "1x9 stale _x18 1x30"),
+            ("n1 quorate_shards state=leaderless", "0x9 1x19 0x30"),
+        ],
+        &[(12, &["QuorateNoLeader"]), (25, &["QuorateNoLeader"]), (35, &[])],
+    ),
+    // A shard that did not form is abandoned.
+    (&[("n2 quorate_leader shard=2", "_x10 0 stale")], &[(14, &[]), (30, &[])]),
+    // A growing replica moves to another node.
+    (
+        &[
+            ("n2 quorate_room_bytes shard=1", "9000x9 9000-100x39 stale"),
+            ("n2 quorate_reserve_bytes shard=1", "100x49 stale"),
+        ],
+        &[(75, &[])],
+    ),
+    (&[("n1 quorate_nodes state=down", "0x9 1x19 0x30")], &[(22, &["QuorateNodeDown"]), (35, &[])]),
+    (&[("n2 quorate_catalogue_age", "1x9 60+60x9 1x30")], &[(17, &["QuorateCatalogueOld"]), (25, &[])]),
+    (&[("n1 quorate_shards state=lagging", "0x9 1x9 0x30")], &[(17, &["QuorateShardsLagging"]), (25, &[])]),
+    (
+        &[("n1 quorate_shards state=moving", "0x34 1x34 0x30")],
+        &[(60, &[]), (68, &["QuorateShardStuck"]), (75, &[])],
+    ),
+    // One move follows another.
+    (
+        &[("n1 quorate_shards state=moving", "0x34 1x60"), ("n2 quorate_leader shard=1", "_x55 1x30")],
+        &[(68, &[]), (80, &[])],
     ),
 ];
 

@@ -298,6 +298,22 @@ class MemberUnfitError(QuorateError):
     """The member is unreachable or not eligible for the operation."""
 
 
+class WrongShardError(QuorateError):
+    """The namespace is in another shard. This client follows that by itself."""
+
+
+class ClientTooOldError(QuorateError):
+    """The request names no shard, and needs one. This client always names one."""
+
+
+class UnknownShardError(QuorateError):
+    """The shard does not exist."""
+
+
+class ShardsLaggingError(QuorateError):
+    """A revocation is committed, but some shards have not confirmed it."""
+
+
 class ShuttingDownError(QuorateError):
     """The node is shutting down."""
 

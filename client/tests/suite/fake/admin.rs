@@ -86,6 +86,42 @@ impl Cluster for Fake {
         let active = request.into_inner().to;
         self.gate().map(|()| Response::new(v1::RaiseVersionResponse { active }))
     }
+
+    async fn locate(&self, _: Request<v1::LocateRequest>) -> Result<Response<v1::LocateResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
+
+    async fn shards(&self, _: Request<v1::ShardsRequest>) -> Result<Response<v1::ShardsResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
+
+    async fn move_shard(
+        &self,
+        _: Request<v1::MoveShardRequest>,
+    ) -> Result<Response<v1::MoveShardResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
+
+    async fn set_balancing(
+        &self,
+        _: Request<v1::SetBalancingRequest>,
+    ) -> Result<Response<v1::SetBalancingResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
+
+    async fn set_leaving(
+        &self,
+        _: Request<v1::SetLeavingRequest>,
+    ) -> Result<Response<v1::SetLeavingResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
+
+    async fn refound_shard(
+        &self,
+        _: Request<v1::RefoundShardRequest>,
+    ) -> Result<Response<v1::RefoundShardResponse>, Status> {
+        self.gate().map(|()| Response::new(Default::default()))
+    }
 }
 
 impl Fake {

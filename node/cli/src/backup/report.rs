@@ -7,9 +7,15 @@ use serde_json::json;
 use crate::output::{Format, json_line};
 use crate::units::{bytes_for_people, rfc3339};
 
-pub(super) fn line(Summary { head, rows, bytes }: &Summary, format: Format) -> String {
+pub(super) fn line(Summary { head, rows, bytes, shards }: &Summary, format: Format) -> String {
     let (cluster_id, index, time) = (hex(&head.cluster_id), head.last.index, rfc3339(head.time_ms));
     match format {
+        Format::Table if *shards > 1 => {
+            format!(
+                "the backup is valid: {} of cluster {cluster_id}, {shards} shards, made at {time}",
+                bytes_for_people(*bytes)
+            )
+        }
         Format::Table => {
             format!(
                 "the backup is valid: {} of cluster {cluster_id}, up to entry {index} at {time}",
@@ -25,6 +31,7 @@ pub(super) fn line(Summary { head, rows, bytes }: &Summary, format: Format) -> S
             "digest": hex(&head.digest),
             "rows": rows,
             "bytes": bytes,
+            "shards": shards,
         })),
     }
 }

@@ -44,6 +44,10 @@ pub(crate) struct Args {
     /// Replay the log only up to this time, such as 2026-12-24T18:00:00Z.
     #[arg(long, value_name = "TIME", requires = "log_from", conflicts_with = "to_index", value_parser = time)]
     to_time: Option<SystemTime>,
+    /// Restore only this data shard, into the directory of a stopped node of the same cluster. Then start the
+    /// node, and run `quorate shard refound`.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["log_from", "name"], value_parser = clap::value_parser!(u32).range(1..))]
+    shard: Option<u32>,
     /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
@@ -54,8 +58,20 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let mut backup = args.path.read();
     let first = backup.try_next().await.map_err(|why| Failure::new(why, args.path.advice()))?;
     let backup = stream::iter(first.map(Ok)).chain(backup).boxed();
+    if let Some(id) = args.shard {
+        let config = Config::new("", &args.data_dir);
+        let restored = offline::restore_shard(&config, &stopped::parts(), backup, id).await;
+        let Restored { identity, time_ms, .. } = restored.map_err(|e| failed(&e))?;
+        let (name, time) = (identity.name, rfc3339(time_ms));
+        return match args.output {
+            Format::Json => print_json(&json!({ "name": name, "shard": id, "time": time })),
+            Format::Table => print_line(&format!(
+                "restored shard {id} as of {time}. Start {name}, then run:\n  quorate shard refound {id} --on {name}"
+            )),
+        };
+    }
     let former = match &args.log_from {
-        Some(dir) => Some(stopped::open(dir).await?),
+        Some(dir) => Some(stopped::open(dir, 0).await?),
         None => None,
     };
     let until = match (args.to_index, args.to_time) {

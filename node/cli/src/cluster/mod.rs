@@ -1,6 +1,7 @@
 //! `quorate cluster`: status, membership, leadership and maintenance subcommands.
 
 pub(super) mod quorum;
+mod rebalance;
 mod recover;
 mod shrink;
 pub(super) mod status;
@@ -8,6 +9,7 @@ mod upgrade;
 mod upkeep;
 pub(super) mod version;
 
+use quorate_client::Role;
 use serde_json::json;
 
 use super::Failure;
@@ -27,7 +29,8 @@ Examples:
   Print one JSON object per member:
     quorate cluster status -o json
 
-SHARD is the number of the Raft group; a cluster currently has only one.
+SHARD is the number of the Raft group. With data shards, the first line is that
+of the shard that tolerates the fewest failures; see also `quorate shard list`.
 LAST, COMMITTED and APPLIED are the member's last, committed and applied Raft
 log indexes. LAG is the number of committed entries it has not applied yet.
 FLUSHED is the log index up to which the member's state is written to disk;
@@ -36,7 +39,7 @@ DIGEST compares a checksum of the member's state with those of other members at
 the same log index: `same`, `DIFFERS` (the replicas have diverged), or `-` (no
 other member reported a checksum for that index).
 RESERVE is the disk space kept free for acknowledgements, purges and deletes.
-The exit code is 4 if the cluster has no quorum.
+The exit code is 4 if a shard has no quorum.
 ")]
     Status {
         #[command(flatten)]
@@ -55,6 +58,9 @@ Examples:
     TransferLeader {
         /// Name of the new leader [default: the member with the longest log among those with healthy disks].
         name: Option<String>,
+        /// The shard whose leadership moves.
+        #[arg(long, value_name = "ID", default_value_t = 0)]
+        shard: u32,
         #[command(flatten)]
         options: Options,
     },
@@ -109,13 +115,21 @@ Examples:
     quorate cluster remove n4
   Wait longer for the change to commit:
     quorate cluster remove n3 --timeout 2m
+
+The node's replicas of data shards are moved first, however long that takes.
+That goes on if this command is interrupted.
 ")]
     Remove {
         /// Member name, as shown by `cluster status`.
         name: String,
+        /// Keep a node whose removal has begun; it gets replicas again.
+        #[arg(long)]
+        cancel: bool,
         #[command(flatten)]
         options: Options,
     },
+    /// Show, pause or await the balancing of data shards over the nodes.
+    Rebalance(rebalance::Args),
     /// Recover from the permanent loss of a majority, using one surviving member.
     #[command(
         subcommand,
@@ -164,9 +178,9 @@ Examples:
 
 pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::Status { watch, options } => status::run(watch, &options).await,
-        Cmd::TransferLeader { name, options } => {
-            let leader = options.client()?.cluster().transfer_leader(name.as_deref()).await?;
+        Cmd::Status { watch, options } => status::run(None, watch, &options).await,
+        Cmd::TransferLeader { name, shard, options } => {
+            let leader = options.client()?.cluster().shard(shard).transfer_leader(name.as_deref()).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
                 Format::Table => print_line(&format!("{leader} is the leader")),
@@ -175,8 +189,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Drain { name, options } => {
             let cluster = options.client()?.cluster();
             cluster.drain(&name).await?;
-            let seen = cluster.members().await?;
-            let leads = seen.members.iter().any(|one| Some(one.id) == seen.leader_id && one.name == name);
+            let leads =
+                cluster.status().await?.iter().any(|one| one.role == Role::Leader && one.name == name);
             match options.output {
                 Format::Json => print_json(&json!({ "drained": name, "leads": leads })),
                 Format::Table if leads => print_line(&format!(
@@ -203,13 +217,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Scrub(args) => upkeep::scrub(args).await,
         Cmd::Upgrade(subcommand) => upgrade::run(subcommand).await,
         Cmd::Shrink { to, options } => shrink::run(to, &options).await,
-        Cmd::Remove { name, options } => {
-            options.client()?.cluster().remove(&name).await?;
-            match options.output {
-                Format::Json => print_json(&json!({ "removed": name })),
-                Format::Table => print_line(&format!("{name} was removed from the cluster")),
-            }
-        }
+        Cmd::Remove { name, cancel, options } => shrink::remove(&name, cancel, &options).await,
+        Cmd::Rebalance(args) => rebalance::run(args).await,
         Cmd::Version { raise, options } => {
             let cluster = options.client()?.cluster();
             let raised = if raise { cluster.raise_version(None).await? } else { 0 };

@@ -1,6 +1,6 @@
 //! Computes whether a cluster has a quorum and how many more voter failures it tolerates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_client::{ReplicaStatus, Role};
@@ -8,6 +8,8 @@ use quorate_client::{ReplicaStatus, Role};
 /// The voters, as a node that asked them all sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Quorum {
+    /// The shard, if the cluster has data shards.
+    pub(crate) shard: Option<u32>,
     voters: usize,
     /// Names of those that do not answer.
     away: Vec<String>,
@@ -15,13 +17,28 @@ pub(crate) struct Quorum {
 }
 
 impl Quorum {
+    /// That of the shard that is closest to stopping.
     pub(crate) fn of(replicas: &[ReplicaStatus]) -> Self {
-        // A member with several shards answers for all of them, or for none.
+        let ids: BTreeSet<u32> = replicas.iter().map(|replica| replica.shard).collect();
+        let is_sharded = ids.iter().any(|id| *id != 0);
+        let of_shard = |id: u32| {
+            let own: Vec<_> = replicas.iter().filter(|replica| replica.shard == id).cloned().collect();
+            Self { shard: is_sharded.then_some(id), ..Self::of_one(&own) }
+        };
+        let weakest = ids
+            .into_iter()
+            .map(of_shard)
+            .min_by_key(|it| (it.may_fail().is_some(), it.goes_on(), it.may_fail()));
+        weakest.unwrap_or_else(|| Self::of_one(&[]))
+    }
+
+    fn of_one(replicas: &[ReplicaStatus]) -> Self {
         let voters: BTreeMap<u64, &ReplicaStatus> =
             replicas.iter().filter(|replica| replica.voter).map(|replica| (replica.id, replica)).collect();
         let away = voters.values().filter(|voter| voter.role == Role::Unreachable);
         let leader = replicas.iter().find(|replica| replica.role == Role::Leader);
         Self {
+            shard: None,
             voters: voters.len(),
             away: away.map(|voter| voter.name.clone()).collect(),
             leader: leader.map(|leader| leader.name.clone()),
@@ -47,6 +64,9 @@ impl fmt::Display for Quorum {
             false => format!(" (unreachable: {})", self.away.join(", ")),
         };
         let voters = format!("{answering} of {} voters reachable{away}", self.voters);
+        if let Some(id) = self.shard {
+            write!(f, "shard {id}: ")?;
+        }
         match (self.may_fail(), &self.leader) {
             (None, _) => write!(f, "NO quorum: {voters}; nothing can be published or acknowledged"),
             (Some(_), None) => write!(f, "no leader: {voters}; an election is in progress"),

@@ -19,6 +19,9 @@ Examples:
     quorate cluster recover plan -o json
 ")]
     Plan {
+        /// The shard to recover.
+        #[arg(long, value_name = "ID", default_value_t = 0)]
+        shard: u32,
         #[command(flatten)]
         options: Options,
     },
@@ -36,6 +39,9 @@ acknowledged. Never restart the lost members with their old data.
     Apply {
         /// Member name, as shown by `cluster recover plan`.
         name: String,
+        /// The shard to recover.
+        #[arg(long, value_name = "ID", default_value_t = 0)]
+        shard: u32,
         #[command(flatten)]
         options: Options,
     },
@@ -43,12 +49,12 @@ acknowledged. Never restart the lost members with their old data.
 
 pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     match subcommand {
-        Cmd::Plan { options } => {
-            let survivors = options.client()?.cluster().survivors().await?;
-            plan(&survivors, options.output)
+        Cmd::Plan { shard, options } => {
+            let survivors = options.client()?.cluster().shard(shard).survivors().await?;
+            plan(&survivors, shard, options.output)
         }
-        Cmd::Apply { name, options } => {
-            options.client()?.cluster().recover(&name).await?;
+        Cmd::Apply { name, shard, options } => {
+            options.client()?.cluster().shard(shard).recover(&name).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "recovers": name })),
                 Format::Table => {
@@ -59,7 +65,8 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn plan(survivors: &[Survivor], output: Format) -> Result<(), Failure> {
+fn plan(survivors: &[Survivor], shard: u32, output: Format) -> Result<(), Failure> {
+    let of_shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
     let longest = survivors.iter().filter_map(|one| one.last).max();
     let chosen = survivors.iter().find(|one| one.last.is_some() && one.last == longest);
     if output == Format::Json {
@@ -86,7 +93,7 @@ fn plan(survivors: &[Survivor], output: Format) -> Result<(), Failure> {
         }
         Some(Survivor { name, last: Some((_, index)), .. }) => format!(
             "{answering} of {count} voters reachable. If the others are permanently lost, run \
-             `quorate cluster recover apply {name}`. That member has the log up to entry {index}; later \
+             `quorate cluster recover apply {name}{of_shard}`. That member has the log up to entry {index}; later \
              entries that only the others have would be lost"
         ),
         _ => "no member is reachable".into(),

@@ -1,13 +1,44 @@
-//! `quorate cluster shrink`: removes the highest-numbered members before their pods are scaled down.
+//! `quorate cluster remove` and `shrink`: remove one node, or the highest-numbered ones before their pods are
+//! scaled down.
 
 use std::collections::BTreeSet;
 
-use quorate_client::Reason;
+use quorate_client::{Cluster, Layout, Reason};
 use serde_json::json;
 
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
+
+pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Result<(), Failure> {
+    let cluster = options.client()?.cluster();
+    let (key, line) = if cancel {
+        cluster.set_leaving(name, false).await?;
+        ("kept", "stays in the cluster")
+    } else {
+        vacate(&cluster, &[name.to_owned()]).await?;
+        cluster.remove(name).await?;
+        ("removed", "was removed from the cluster")
+    };
+    match options.output {
+        Format::Json => print_json(&json!({ key: name })),
+        Format::Table => print_line(&format!("{name} {line}")),
+    }
+}
+
+/// Moves the replicas of data shards off these nodes. All are marked first, so that none gets another's.
+async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
+    // An older server has no data shards, and does not know the calls below.
+    if cluster.status().await?.iter().all(|replica| replica.shard == 0) {
+        return Ok(());
+    }
+    for name in names {
+        cluster.set_leaving(name, true).await?;
+    }
+    let is_done =
+        |now: &Layout| now.shards.iter().skip(1).all(|shard| names.iter().all(|name| !shard.uses(name)));
+    crate::shard::wait(cluster, is_done).await.map(drop)
+}
 
 /// Removes the members whose number is `to` or more, the highest first. Each leaves before the next one is
 /// asked to, so that a majority is there all the time.
@@ -15,6 +46,7 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
     let members = cluster.members().await?.members;
     let surplus = surplus(members.into_iter().map(|member| member.name).collect(), to)?;
+    vacate(&cluster, &surplus).await?;
     for name in &surplus {
         match cluster.remove(name).await {
             // An attempt whose answer was lost has removed it.

@@ -17,20 +17,32 @@ const NO_QUORUM: u8 = 4;
 /// A smaller difference of a clock is shown in JSON only: the node that answers may lag by some of it.
 const CLOCK_SHOWN_MS: u64 = 5000;
 
-pub(super) async fn run(watch: Watch, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn run(shard: Option<u32>, watch: Watch, options: &Options) -> Result<(), Failure> {
     let cluster = watch.client(options)?.cluster();
-    let mut is_lost = false;
+    let (mut is_lost, mut lost_shard) = (false, None);
     let look = async |frame: &mut Frame| {
-        let replicas = cluster.status().await?;
-        is_lost = Quorum::of(&replicas).may_fail().is_none();
+        let mut replicas = cluster.status().await?;
+        replicas.retain(|replica| shard.is_none_or(|id| id == replica.shard));
+        if let (Some(id), []) = (shard, &replicas[..]) {
+            return Err(Failure::new(
+                format!("no replica of shard {id} was found"),
+                "see `quorate shard list`",
+            ));
+        }
+        let weakest = Quorum::of(&replicas);
+        (is_lost, lost_shard) = (weakest.may_fail().is_none(), weakest.shard);
         print(&replicas, frame)
     };
     watch.show(options, look).await?;
     if watch.is_on() || !is_lost {
         return Ok(());
     }
+    let what = match lost_shard {
+        Some(id) => format!("shard {id} has no quorum"),
+        None => "the cluster has no quorum".into(),
+    };
     let action = "start the unreachable nodes, or check the network between the nodes";
-    Err(Failure { code: NO_QUORUM, ..Failure::new("the cluster has no quorum", action) })
+    Err(Failure { code: NO_QUORUM, ..Failure::new(what, action) })
 }
 
 /// What `cluster status` shows: in a line whether the cluster goes on, then each replica.

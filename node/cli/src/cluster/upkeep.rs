@@ -19,6 +19,9 @@ Examples:
 pub(crate) struct Compact {
     /// Member to compact [default: all members, the leader last].
     name: Option<String>,
+    /// Only the replicas of this shard [default: all shards].
+    #[arg(long, value_name = "ID")]
+    shard: Option<u32>,
     #[command(flatten)]
     options: Options,
 }
@@ -34,6 +37,9 @@ Examples:
 pub(crate) struct Scrub {
     /// Member to check [default: all members, the leader last].
     name: Option<String>,
+    /// Only the replicas of this shard [default: all shards].
+    #[arg(long, value_name = "ID")]
+    shard: Option<u32>,
     /// Read rate limit in bytes per second, at least 64KiB; 0: no limit.
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = rate)]
     rate: u64,
@@ -41,44 +47,58 @@ pub(crate) struct Scrub {
     options: Options,
 }
 
-pub(super) async fn compact(Compact { name, options }: Compact) -> Result<(), Failure> {
+pub(super) async fn compact(Compact { name, shard, options }: Compact) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
-    for name in members(&cluster, name).await? {
-        let bytes = cluster.compact(&name).await?;
+    for (name, shard) in replicas(&cluster, name, shard).await? {
+        let bytes = cluster.shard(shard).compact(&name).await?;
         match options.output {
-            Format::Json => print_json(&json!({ "name": name, "freed_bytes": bytes })),
-            Format::Table => print_line(&format!("{name} released {}", bytes_for_people(bytes))),
+            Format::Json => print_json(&json!({ "name": name, "shard": shard, "freed_bytes": bytes })),
+            Format::Table => print_line(&format!("{name} released {}{}", bytes_for_people(bytes), of(shard))),
         }?;
     }
     Ok(())
 }
 
-pub(super) async fn scrub(Scrub { name, rate, options }: Scrub) -> Result<(), Failure> {
+pub(super) async fn scrub(Scrub { name, shard, rate, options }: Scrub) -> Result<(), Failure> {
     let cluster = options.client()?.cluster();
-    for name in members(&cluster, name).await? {
-        let bytes = cluster.scrub(&name, Some(rate)).await?;
+    for (name, shard) in replicas(&cluster, name, shard).await? {
+        let bytes = cluster.shard(shard).scrub(&name, Some(rate)).await?;
         match options.output {
-            Format::Json => print_json(&json!({ "name": name, "checked_bytes": bytes })),
+            Format::Json => print_json(&json!({ "name": name, "shard": shard, "checked_bytes": bytes })),
             Format::Table => {
-                print_line(&format!("{name} found no corruption in {}", bytes_for_people(bytes)))
+                print_line(&format!("{name} found no corruption in {}{}", bytes_for_people(bytes), of(shard)))
             }
         }?;
     }
     Ok(())
 }
 
-/// The one that is named, or all if all answer: the work takes a member out of service, or may end it.
-async fn members(cluster: &Cluster, name: Option<String>) -> Result<Vec<String>, Failure> {
-    if let Some(name) = name {
-        return Ok(vec![name]);
-    }
+fn of(shard: u32) -> String {
+    if shard == 0 { String::new() } else { format!(" of shard {shard}") }
+}
+
+/// Those of the named node, or all if all answer: the work takes a replica out of service, or may end it.
+async fn replicas(
+    cluster: &Cluster,
+    name: Option<String>,
+    shard: Option<u32>,
+) -> Result<Vec<(String, u32)>, Failure> {
     let mut replicas = cluster.status().await?;
-    if let Some(away) = replicas.iter().find(|one| one.role == Role::Unreachable) {
+    replicas.retain(|one| {
+        name.as_ref().is_none_or(|name| *name == one.name) && shard.is_none_or(|id| id == one.shard)
+    });
+    if replicas.is_empty() {
+        // The server says what is wrong.
+        return Ok(vec![(name.unwrap_or_default(), shard.unwrap_or(0))]);
+    }
+    if let Some(away) = replicas.iter().find(|one| one.role == Role::Unreachable && name.is_none()) {
         return Err(Failure::new(
             format!("{} is unreachable", away.name),
             "bring it back first, or specify a single member",
         ));
     }
-    replicas.sort_by_key(|one| one.role == Role::Leader);
-    Ok(replicas.into_iter().map(|one| one.name).collect())
+    replicas.sort_by_key(|one| (one.shard, one.role == Role::Leader));
+    let mut found: Vec<_> = replicas.into_iter().map(|one| (one.name, one.shard)).collect();
+    found.dedup();
+    Ok(found)
 }

@@ -25,6 +25,7 @@ section! {
 section! {
     /// Without `quotas` they stay as they are: a team's file need not know them.
     Namespace {
+        partitions: Option<u32>,
         quotas: Option<Quotas>,
         queues: BTreeMap<String, Queue>,
         exchanges: BTreeMap<String, Exchange>,
@@ -67,10 +68,12 @@ impl Document {
         let mut all = Self::default();
         for found in client.namespaces().list().await? {
             if like.is_none_or(|like| like.namespaces.contains_key(&found.name)) {
-                let keys = client.namespaces().key_usage(&found.name).await?;
+                let quorate_client::NamespaceDetails { keys, shard, .. } =
+                    client.namespaces().details(&found.name).await?;
                 let (keys, idempotency_keys) = (keys.keys_max, keys.idempotency_keys_max);
                 let quotas = given(Quotas { keys, idempotency_keys, ..found.quotas.into() });
-                let mut namespace = Namespace { quotas, ..Namespace::default() };
+                let mut namespace =
+                    Namespace { partitions: (shard != 0).then_some(1), quotas, ..Namespace::default() };
                 namespace.fetch(&client.in_namespace(&found.name)).await?;
                 all.namespaces.insert(found.name, namespace);
             }

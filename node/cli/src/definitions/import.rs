@@ -75,7 +75,7 @@ async fn apply(
         let title = format!("{subcommand} {kind} {name}");
         if !dry_run {
             let mut whole = None;
-            if let Action::CreateNamespace(quotas) | Action::UpdateNamespace(quotas) = &mut action {
+            if let Action::CreateNamespace(quotas, _) | Action::UpdateNamespace(quotas) = &mut action {
                 whole =
                     Some((name.clone(), *quotas)).filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
                 (quotas.queues, quotas.subscriptions) = (0, 0);
@@ -134,7 +134,7 @@ fn limits(bytes: usize) -> serde_saphyr::Options {
 
 fn words(action: &Action) -> (&'static str, &'static str) {
     match action {
-        Action::CreateNamespace(_) => ("create", "namespace"),
+        Action::CreateNamespace(..) => ("create", "namespace"),
         Action::UpdateNamespace(_) | Action::SetKeyQuotas(..) => ("update", "namespace"),
         Action::CreateQueue(_) => ("create", "queue"),
         Action::UpdateQueue(_) | Action::ReplaceOptions(_) => ("update", "queue"),
@@ -157,7 +157,10 @@ async fn carry_out(client: &Client, path: &[String], action: Action) -> Result<(
     let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);
     let topology = || client.in_namespace(&path[0]).topology();
     let done = match action {
-        Action::CreateNamespace(quotas) => client.namespaces().create(name, quotas).await,
+        Action::CreateNamespace(quotas, None) => client.namespaces().create(name, quotas).await,
+        Action::CreateNamespace(quotas, Some(partitions)) => {
+            client.namespaces().create_partitioned(name, quotas, partitions).await.map(drop)
+        }
         Action::UpdateNamespace(quotas) => client.namespaces().update(name, quotas, None).await.map(drop),
         Action::SetKeyQuotas(keys, once) => {
             client.namespaces().set_key_quotas(name, Some(keys), Some(once)).await

@@ -28,7 +28,8 @@ pub(super) struct Step {
 }
 
 pub(super) enum Action {
-    CreateNamespace(Quotas),
+    /// With its partitions, unless it is for shard 0.
+    CreateNamespace(Quotas, Option<u32>),
     UpdateNamespace(Quotas),
     /// The quotas on keys and on idempotency keys.
     SetKeyQuotas(u64, u64),
@@ -67,7 +68,7 @@ pub(super) fn plan(there: &Document, wanted: &Document) -> Result<Vec<Step>, Fai
     }
     plan.0.iter().try_for_each(|step| check_targets(step, there, wanted))?;
     plan.0.sort_by_key(|step| match step.action {
-        Action::CreateNamespace(_)
+        Action::CreateNamespace(..)
         | Action::UpdateNamespace(_)
         | Action::SetKeyQuotas(..)
         | Action::CreateExchange(_)
@@ -137,7 +138,19 @@ impl Plan {
     ) -> Result<(), Failure> {
         let old = there.and_then(|there| there.quotas.clone()).unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
-        let action = if there.is_some() { Action::UpdateNamespace } else { Action::CreateNamespace };
+        if wanted
+            .partitions
+            .is_some_and(|count| count != 1 || there.is_some_and(|it| it.partitions.is_none()))
+        {
+            let what = format!(
+                "namespace {name}: partitions must be 1, and cannot be set for a namespace in shard 0"
+            );
+            return Err(Failure::new(what, "remove `partitions` from the file, or use a new namespace"));
+        }
+        let action = |quotas| match there {
+            Some(_) => Action::UpdateNamespace(quotas),
+            None => Action::CreateNamespace(quotas, wanted.partitions),
+        };
         let keys = |of: &super::document::Quotas| (of.keys, of.idempotency_keys);
         let between =
             super::document::Quotas { keys: old.keys, idempotency_keys: old.idempotency_keys, ..new.clone() };

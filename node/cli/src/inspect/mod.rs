@@ -6,7 +6,7 @@ mod overview;
 use std::path::PathBuf;
 
 use quorate_node::offline::Stopped;
-use quorate_storage::DataDir;
+use quorate_storage::{DataDir, shard_dirs};
 
 use crate::output::{Format, warn};
 use crate::{Failure, stopped};
@@ -25,6 +25,9 @@ some data is corrupt, the rest is shown and the exit code is 1.
 pub(super) struct Args {
     /// The data directory.
     dir: PathBuf,
+    /// The shard whose replica is read. Those of data shards are in the folder `shards`.
+    #[arg(long, value_name = "ID", default_value_t = 0)]
+    shard: u32,
     /// Print the messages stored in this queue, one JSON object per line.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
@@ -43,8 +46,8 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
-    let node = stopped::open(&args.dir).await?;
-    if let Some(what) = DataDir::damage(&args.dir) {
+    let node = stopped::open(&args.dir, args.shard).await?;
+    if let Some(what) = DataDir::damage(&shard_dirs::path(&args.dir, args.shard)) {
         warn(&format!("the node detected corruption: {what}"));
     }
     let caught_up = node.catch_up();

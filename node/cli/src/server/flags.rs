@@ -86,6 +86,27 @@ pub struct Args {
     /// it deletes its old data and joins as a new member
     #[arg(long, value_name = "UID")]
     pod_uid: Option<String>,
+    /// Failure domain of this node. With three or more zones, none holds a majority of a data shard
+    /// [default: none]
+    #[arg(long, value_name = "NAME")]
+    zone: Option<String>,
+    /// Nodes that join when shard 0 has this many members become data nodes; 0: no limit [default: 0]
+    #[arg(long, value_name = "N")]
+    voters_max: Option<String>,
+    /// Replicas of each data shard, 3 or 5 [default: 3]
+    #[arg(long, value_name = "N")]
+    replicas: Option<String>,
+    /// Replace a node's replicas of data shards when it has been silent for this long, at least 5s
+    /// [default: 15m]
+    #[arg(long, value_name = "DURATION")]
+    replace_after: Option<String>,
+    /// New namespaces share existing data shards once there are this many per node [default: 4]
+    #[arg(long, value_name = "N")]
+    shards_per_node: Option<String>,
+    /// Data shards refuse requests on this node when it has not reached the leader of shard 0 for this long,
+    /// at least 5s; 0: never [default: 0]
+    #[arg(long, value_name = "DURATION")]
+    catalogue_max_age: Option<String>,
     /// Purge old Raft log entries when the log exceeds both this size and the size that queued messages need
     /// [default: 512MiB]
     #[arg(long, value_name = "SIZE")]
@@ -243,6 +264,12 @@ impl Args {
             ("join", &self.join),
             ("rejoin", &self.rejoin.then(|| "true".to_owned())),
             ("pod-uid", &self.pod_uid),
+            ("zone", &self.zone),
+            ("voters-max", &self.voters_max),
+            ("replicas", &self.replicas),
+            ("replace-after", &self.replace_after),
+            ("shards-per-node", &self.shards_per_node),
+            ("catalogue-max-age", &self.catalogue_max_age),
             ("log-bytes-max", &self.log_bytes_max),
             ("map-bytes-max", &self.map_bytes_max),
             ("client-connections-max", &self.client_connections_max),

@@ -12,6 +12,7 @@ mod recent;
 mod secured;
 pub(super) mod serve;
 mod settings;
+mod sharding;
 mod stop;
 mod systemd;
 mod traces;

@@ -121,7 +121,7 @@ async fn serve(
     let ended = tokio::select! {
         biased;
         () = stop.asked() => Ok(()),
-        why = node.shard().replica.ended() => Err(why),
+        why = node.ended() => Err(why),
     };
     // Whoever is to go on needs the time to close its files.
     if matches!(&ended, Err(why) if !matches!(why, Fatal::Recovers { .. })) {
@@ -157,6 +157,7 @@ pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
     let (wanted, all) = (config.client_connections_max, descriptors::raise());
     config.client_connections_max = descriptors::for_clients(wanted, all, nodes);
     let client_connections_max = config.client_connections_max;
+    config.spare_descriptors = descriptors::for_clients(usize::MAX, all, nodes) - client_connections_max;
     if client_connections_max < wanted {
         tracing::warn!(
             client_connections_max,

@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 50] = [
+pub(crate) const KEYS: [&str; 56] = [
     "name",
     "data-dir",
     "client-addr",
@@ -34,6 +34,12 @@ pub(crate) const KEYS: [&str; 50] = [
     "join",
     "rejoin",
     "pod-uid",
+    "zone",
+    "voters-max",
+    "replicas",
+    "replace-after",
+    "shards-per-node",
+    "catalogue-max-age",
     "log-bytes-max",
     "map-bytes-max",
     "client-connections-max",
@@ -199,6 +205,7 @@ impl Settings {
         }
         config.raft.snapshot_bytes_per_second = size("snapshot-rate", self.text("snapshot-rate"))?;
         config.compact_above_bytes = size("compact-above", self.text("compact-above"))?;
+        config.sharding = self.sharding()?;
         config.check()?;
         Ok(config)
     }
@@ -323,6 +330,11 @@ fn default(key: &str) -> Option<String> {
         "log-stall-after" => Some(format!("{}s", config.raft.log_stall_after.as_secs())),
         "snapshot-rate" => Some(config.raft.snapshot_bytes_per_second.to_string()),
         "compact-above" => Some(config.compact_above_bytes.to_string()),
+        "voters-max" => Some(config.sharding.voters_max.to_string()),
+        "replicas" => Some(config.sharding.replicas.to_string()),
+        "replace-after" => Some(format!("{}m", config.sharding.replace_after.as_secs() / 60)),
+        "shards-per-node" => Some(config.sharding.shards_per_node.to_string()),
+        "catalogue-max-age" => Some("0".into()),
         "amqp-connections-max" => Some(quorate_amqp::limits::CONNECTIONS_DEFAULT.to_string()),
         "threads" => Some("0".into()),
         "backup-every" => Some("1h".into()),

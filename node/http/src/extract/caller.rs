@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_node::http::{Connection, read_credentials};
 use quorate_node::service::access::credentials::{Credentials, Secret};
 use quorate_node::service::connections::{ConnectionId, Share};
-use quorate_node::service::{Context, Service};
+use quorate_node::service::{Context, Service, Target};
 use serde::Serialize;
 
 use crate::json::respond;
@@ -46,7 +46,12 @@ impl FromRequestParts<Node> for Caller {
         if namespace.as_ref().is_some_and(String::is_empty) {
             return Err(Problem::field("namespace", "must not be empty"));
         }
-        let context = node.service.admit(&credentials, namespace.unwrap_or_default()).await?;
+        let target = parts
+            .extensions
+            .get()
+            .cloned()
+            .unwrap_or_else(|| Target::Namespace(namespace.unwrap_or_default()));
+        let context = node.service.admit_for(&credentials, target).await?;
         let connection = connection.map(|connection| connection.slot.id());
         parts.extensions.insert(Owner(context.owner().into()));
         Ok(Self { node: node.clone(), context, credentials, connection })

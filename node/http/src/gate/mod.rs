@@ -3,6 +3,7 @@
 
 mod accepts;
 mod origin;
+mod target;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use quorate_node::http::{Connection, Forwarded, SHORT_BYTES_MAX};
+use quorate_node::service::Target;
 use quorate_node::service::reason::Reason;
 
 use crate::problem::{Problem, Result};
@@ -24,8 +26,6 @@ use crate::route::Node;
 pub use accepts::Accepts;
 pub use origin::cors;
 
-/// Every node serves these itself, so they work without a leader.
-const LOCAL: [&str; 2] = ["/v1/cluster", "/v1/openapi.json"];
 const EVENT_STREAM: &str = "text/event-stream";
 
 #[derive(Clone)]
@@ -70,12 +70,14 @@ impl Gate {
         let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
         let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
         let accepts = self.operations.get(path).and_then(|all| all.get(&method.to_ascii_lowercase()));
-        let is_local = LOCAL.contains(&path);
+        let target = target::of(path, request.uri());
+        let (is_local, shard) = (target == Target::Node, self.node.service.shard_for(&target));
         if let Some(accepts) = accepts {
             accepts.check(&request)?;
             accepts.check_body(&mut request).await?;
         }
-        if !self.node.is_follower() {
+        request.extensions_mut().insert(target);
+        if !self.node.is_follower(shard) {
             return Ok(next.run(request).await);
         }
         if is_local {
@@ -89,7 +91,7 @@ impl Gate {
         }
         // This node answers the expectation when it reads the body.
         request.headers_mut().remove(EXPECT);
-        match Box::pin(self.node.forward(request)).await {
+        match Box::pin(self.node.forward(request, shard)).await {
             Forwarded::Answered(response) => relay(response.map(Body::new)).await,
             Forwarded::Kept(request) => Ok(next.run(request.map(Body::new)).await),
             Forwarded::Lost(lost) => Err(lost.into()),

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_machine::command::Recorded;
+use quorate_node::service::FIRST;
 use quorate_node::service::cluster::NodeStatus;
 use quorate_raft::{ReplicaStatus, hex};
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ pub const ROUTES: &[Route] = routes![cluster_status, transfer_leader, drain, rem
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MemberReport {
-    /// `leader`, `follower`, `learner` or `candidate`.
+    /// In shard 0: `leader`, `follower`, `learner` or `candidate`. A data node has `data`, and no log figures.
     role: String,
     term: u64,
     /// The index of the last entry in its log.
@@ -43,6 +44,8 @@ struct Member {
     name: String,
     client_addr: String,
     voter: bool,
+    /// It has no replica of shard 0.
+    data_node: bool,
     /// Absent if the member is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     report: Option<MemberReport>,
@@ -66,7 +69,9 @@ struct Cluster {
     members: Vec<Member>,
 }
 
-fn member(NodeStatus { id, name, client_addr, voter, clock_ahead_ms, replicas }: NodeStatus) -> Member {
+fn member(
+    NodeStatus { id, name, client_addr, voter, is_data_node, clock_ahead_ms, replicas }: NodeStatus,
+) -> Member {
     let report = |it: ReplicaStatus| MemberReport {
         role: it.role,
         term: it.term,
@@ -79,7 +84,15 @@ fn member(NodeStatus { id, name, client_addr, voter, clock_ahead_ms, replicas }:
         drained: it.drained,
         clock_ahead_ms,
     };
-    Member { id, name, client_addr, voter, report: replicas.into_iter().flatten().next().map(report) }
+    let first = |all: Vec<ReplicaStatus>| match all.into_iter().next() {
+        Some(it) if it.shard == FIRST => it,
+        other => {
+            let ReplicaStatus { disk, disk_free, drained, .. } =
+                other.unwrap_or_else(|| ReplicaStatus { disk: "ok".into(), ..Default::default() });
+            ReplicaStatus { role: "data".into(), disk, disk_free, drained, ..Default::default() }
+        }
+    };
+    Member { id, name, client_addr, voter, data_node: is_data_node, report: replicas.map(first).map(report) }
 }
 
 /// Show the cluster's members
@@ -90,7 +103,7 @@ fn member(NodeStatus { id, name, client_addr, voter, clock_ahead_ms, replicas }:
 async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
     let (service, context) = (caller.service(), &caller.context);
     let members: Vec<Member> = service.accounts(context).await?.into_iter().map(member).collect();
-    let known = service.members(context)?;
+    let known = service.members(context, FIRST).await?;
     let name_of = |id| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
     Ok(Json(Cluster {
         id: hex(&known.cluster_id),
@@ -118,10 +131,25 @@ struct NewLeader {
     leader: String,
 }
 
-/// Transfer the leadership
-#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leader", tag = "cluster", request_body = Option<Transfer>,
+/// The gate reads this parameter.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+struct OfShard {
+    /// Default: 0.
+    #[expect(dead_code, reason = "it is only validated here")]
+    shard: Option<u32>,
+}
+
+/// Transfer the leadership of a shard
+#[cfg_attr(test, utoipa::path(post, path = "/v1/cluster/leader", tag = "cluster", params(OfShard),
+    request_body = Option<Transfer>,
     responses((status = OK, description = "The member leads.", body = NewLeader))))]
-async fn transfer_leader(caller: Caller, JsonBody(given): JsonBody<Transfer>) -> Result<Json<NewLeader>> {
+async fn transfer_leader(
+    caller: Caller,
+    _: Query<OfShard>,
+    JsonBody(given): JsonBody<Transfer>,
+) -> Result<Json<NewLeader>> {
     Ok(Json(NewLeader { leader: caller.service().transfer_leader(&caller.context, &given.to, "").await? }))
 }
 
@@ -146,6 +174,8 @@ async fn drain(
 }
 
 /// Remove a member
+///
+/// A node with replicas of data shards is marked as leaving. The response is 429 until they have moved.
 #[cfg_attr(test, utoipa::path(delete, path = "/v1/cluster/members/{member}", tag = "cluster",
     responses((status = NO_CONTENT, description = "Removed."))))]
 async fn remove_member(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
@@ -196,9 +226,11 @@ struct AuditLog {
 }
 
 /// Read the audit log
-#[cfg_attr(test, utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery),
+///
+/// Each shard has its own. Shard 0 records the changes of users, namespaces and members.
+#[cfg_attr(test, utoipa::path(get, path = "/v1/audit", tag = "users", params(AuditQuery, OfShard),
     responses((status = OK, description = "Oldest first.", body = AuditLog))))]
-async fn audit_log(caller: Caller, Query(query): Query<AuditQuery>) -> Result<Response> {
+async fn audit_log(caller: Caller, _: Query<OfShard>, Query(query): Query<AuditQuery>) -> Result<Response> {
     let (since_ms, user) = (query.since.map_or(0, |time| time.0), query.user.unwrap_or_default());
     let (from, limit) = (query.from.unwrap_or(0), query.limit.unwrap_or(0));
     let found = caller.service().acts(&caller.context, since_ms, &user, from, limit).await?;

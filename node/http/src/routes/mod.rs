@@ -18,6 +18,7 @@ mod read;
 mod receive;
 mod schedules;
 mod session;
+mod shards;
 mod status;
 mod subscriptions;
 mod transact;
@@ -33,6 +34,7 @@ pub const ALL: &[&[Route]] = &[
     routes![openapi],
     cloudevents::ROUTES,
     cluster::ROUTES,
+    shards::ROUTES,
     consumers::ROUTES,
     exchanges::ROUTES,
     explain::ROUTES,

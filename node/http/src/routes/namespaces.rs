@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use quorate_machine::command;
 use quorate_machine::read::NamespaceInfo;
-use quorate_node::service::namespaces::NewQuotas;
+use quorate_node::service::namespaces::{Listed, NewQuotas};
 use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
@@ -12,7 +12,7 @@ use crate::extract::conditions::IfMatch;
 use crate::extract::conditions::{if_match, with_any};
 use crate::extract::{After, Caller, JsonBody, Path, Query};
 use crate::json::values::unless_default;
-use crate::problem::Result;
+use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![list_namespaces, put_namespace, delete_namespace];
@@ -41,6 +41,10 @@ struct Quotas {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Namespace {
     name: String,
+    /// The shard that holds it.
+    shard: u32,
+    /// False if that shard did not answer, so that the counts are unknown.
+    available: bool,
     /// Grows with every change of the quotas.
     revision: u64,
     quotas: Quotas,
@@ -62,7 +66,7 @@ struct Namespaces {
     more: bool,
 }
 
-fn shown(info: NamespaceInfo) -> Namespace {
+fn shown(Listed { info, shard, is_available }: Listed) -> Namespace {
     let command::Quotas { queues, subscriptions, consumers, bytes, messages_per_second, connections, .. } =
         info.quotas;
     let [keys, idempotency_keys] = [info.quotas.keys, info.quotas.idempotency_keys].map(unless_default);
@@ -80,6 +84,8 @@ fn shown(info: NamespaceInfo) -> Namespace {
     let NamespaceInfo { name, revision, queues, subscriptions, consumers, producers, keys, bytes, .. } = info;
     Namespace {
         name,
+        shard,
+        available: is_available,
         revision,
         quotas,
         queues,
@@ -100,13 +106,23 @@ async fn list_namespaces(caller: Caller, Query(After { after }): Query<After>) -
     caller.large(&Namespaces { namespaces: found.into_iter().map(shown).collect(), more })
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+struct Placing {
+    /// 1 places a new namespace in a data shard. Default: it is stored in shard 0.
+    #[cfg_attr(test, param(minimum = 1, maximum = 1))]
+    partitions: Option<u32>,
+}
+
 /// Create a namespace, or with `If-Match` replace its quotas
-#[cfg_attr(test, utoipa::path(put, path = "/v1/namespaces/{name}", tag = "namespaces", params(IfMatch),
+#[cfg_attr(test, utoipa::path(put, path = "/v1/namespaces/{name}", tag = "namespaces", params(IfMatch, Placing),
     request_body = Option<Quotas>,
     responses((status = CREATED, description = "Created."), (status = NO_CONTENT, description = "Updated."))))]
 async fn put_namespace(
     caller: Caller,
     Path(name): Path<String>,
+    Query(Placing { partitions }): Query<Placing>,
     headers: HeaderMap,
     JsonBody(given): JsonBody<Quotas>,
 ) -> Result<StatusCode> {
@@ -121,10 +137,16 @@ async fn put_namespace(
         ..Default::default()
     };
     let quotas = NewQuotas { others, keys: given.keys, idempotency_keys: given.idempotency_keys };
+    if partitions == Some(0) {
+        return Err(Problem::field("partitions", "must be at least 1"));
+    }
     let Some(tags) = if_match(&headers)? else {
-        caller.service().create_namespace(&caller.context, name, quotas).await?;
+        caller.service().create_namespace(&caller.context, name, quotas, partitions.unwrap_or(0)).await?;
         return Ok(StatusCode::CREATED);
     };
+    if partitions.is_some() {
+        return Err(Problem::field("partitions", "can only be set when the namespace is created"));
+    }
     let (service, context, name) = (caller.service(), &caller.context, &name);
     with_any(
         tags,

@@ -53,6 +53,7 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         Op::PutNamespace(one) if one.quotas.is_none() => (Act::DeleteNamespace, nowhere, one.name.clone()),
         Op::PutNamespace(one) if one.revision == 0 => (Act::CreateNamespace, nowhere, one.name.clone()),
         Op::PutNamespace(one) => (Act::UpdateNamespace, nowhere, one.name.clone()),
+        Op::PlaceNamespace(one) => (Act::CreateNamespace, nowhere, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), nowhere, one.subject.clone()),
         Op::Transact(one) => {
             let put = one.put.first()?;
@@ -81,6 +82,9 @@ fn what(op: &Op) -> Option<(Act, String, String)> {
         | Op::Detach(_)
         | Op::Settle(_)
         | Op::Tick(_)
+        | Op::PutLayout(_)
+        | Op::ClosePlacement(_)
+        | Op::SyncCatalogue(_)
         | Op::GiveNodeIds(_)
         | Op::RaiseVersion(_)
         | Op::BeginEpoch(_) => return None,

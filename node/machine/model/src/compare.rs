@@ -224,8 +224,10 @@ fn users(store: &impl Read, naive: &Naive) -> Same {
     same(
         "whether there are users",
         &read::revision_of(store, 0).map_err(failed)?,
-        &u64::from(!found.is_empty()),
-    )
+        &u64::from(naive.had_users),
+    )?;
+    same("the catalogue's progress", &read::catalogue_progress(store).map_err(failed)?, &naive.progress)?;
+    same("the catalogue", &read::catalogue(store).map_err(failed)?, &naive.catalogue())
 }
 
 /// The namespaces in pages, each with what is in it.

@@ -13,6 +13,7 @@
 mod access;
 mod acts;
 mod assign;
+mod catalogue;
 pub mod compare;
 mod dead_letter;
 pub mod event;

@@ -338,6 +338,14 @@ pub struct Naive {
     pub(crate) deletions: u64,
     /// By name.
     pub users: BTreeMap<String, Known>,
+    /// Whether there has ever been a user.
+    pub had_users: bool,
+    /// How far the catalogue is.
+    pub progress: quorate_machine::catalogue::Progress,
+    /// Nodes and shards.
+    pub(crate) layout: quorate_machine::command::Layout,
+    /// The namespaces in data shards, by name.
+    pub(crate) placements: BTreeMap<String, quorate_machine::command::Placement>,
     /// Administrative acts.
     pub acts: Vec<Recorded>,
     /// By id.

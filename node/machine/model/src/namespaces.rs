@@ -79,14 +79,14 @@ impl Naive {
         Ok(Reply::Updated { revision })
     }
 
-    fn create_space(&mut self, name: &str, quotas: Quotas) {
+    pub(crate) fn create_space(&mut self, name: &str, quotas: Quotas) {
         let (floor, last_version) = self.former_spaces.remove(name).unwrap_or_default();
         self.last_space = self.last_space.max(1) + 1;
         let (id, top) = (self.last_space, floor);
         self.set_space(name, Space { id, revision: 1, quotas, floor, top, last_version });
     }
 
-    fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
+    pub(crate) fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
         let queues = self.held_in(name, space.id).queues;
         let keys = self.kv.keys().filter(|path| parts(path).0 == name).count() as u64;
         if queues > 0 || keys > 0 {

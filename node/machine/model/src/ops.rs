@@ -76,7 +76,14 @@ impl Naive {
             Op::Bind(command) => self.bind(command),
             Op::SetSubOptions(command) => self.set_sub_options(command),
             Op::Tick(_) => self.tick(),
-            Op::PutUser(command) => self.put_user(command),
+            Op::PutUser(command) => self.change_catalogue(|own| own.put_user(command)),
+            Op::PutLayout(command) => self.put_layout(&command.layout),
+            Op::PlaceNamespace(command) => self.change_catalogue(|own| own.place_namespace(command)),
+            Op::ClosePlacement(command) => self.change_catalogue(|own| own.close_placement(command)),
+            Op::SyncCatalogue(command) => self.sync_catalogue(command),
+            Op::PutNamespace(command) if self.placements.contains_key(&command.name) => {
+                self.change_catalogue(|own| own.put_placed(command))
+            }
             Op::PutNamespace(command) => self.put_namespace(command),
             Op::RecordAudit(_) => Ok(Reply::Done),
             Op::BeginEpoch(command) => {
@@ -115,6 +122,7 @@ impl Naive {
     /// Data was lost: what may have been given out is not given out again.
     fn begin_epoch(&mut self, from: u64) {
         self.data_loss_epoch += 1;
+        self.progress.is_recovering = self.progress.begun > 0 && self.progress.shard == 0;
         self.numbers_from = self.numbers_from.max(from);
         let from = self.numbers_from;
         self.last_producer = self.last_producer.max(from.saturating_sub(1));

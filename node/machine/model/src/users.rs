@@ -20,7 +20,7 @@ impl Naive {
     pub fn carry_out_for(&mut self, command: &Command) -> Option<Outcome> {
         let op = command.op.as_ref()?;
         let is_same = command.caller.is_none_or(|caller| match caller.user {
-            0 => caller.revision == u64::from(!self.users.is_empty()),
+            0 => caller.revision == u64::from(self.had_users),
             id => self.users.values().any(|user| user.id == id && user.revision == caller.revision),
         });
         self.owner = command.caller.filter(|_| !self.is_first_version).map_or(0, |caller| caller.user);
@@ -84,7 +84,7 @@ impl Naive {
             let heir = if self.owner == deleted.id { 0 } else { self.owner };
             self.heirs.insert(deleted.id, (heir, deleted.user.grants));
         }
-        self.users = users;
+        (self.users, self.had_users) = (users, true);
         Ok(Reply::Updated { revision })
     }
 }

@@ -63,6 +63,9 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             require(longest <= MESSAGE_KEY_BYTES_MAX, "selector")?;
             fields::selector(&one.selector).map(drop)
         }
+        Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
+            crate::catalogue::validate(op)
+        }
         Op::PutUser(one) => crate::users::validate(one),
         Op::RecordAudit(one) => require(one.subject.len() <= NODE_NAME_BYTES_MAX, "subject"),
         Op::PutNamespace(one) => {

@@ -53,6 +53,8 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     ensure((all.count, all.tombstones) == counted && all.tombstones <= NAMESPACES_MAX, || {
         format!("namespace counters are {all:?}, expected (existing, deleted) {counted:?}")
     })?;
+    let placed = scan(store, &key::all(Table::Placement))?.len() as u64;
+    ensure(all.placed == placed, || format!("namespace counters are {all:?}, but {placed} are placed"))?;
     let ids: Ids = row::get(store, &key::ids()).map_err(failed)?.unwrap_or_default();
     let mut known = BTreeSet::from([NAMESPACE_DEFAULT]);
     for (key, value) in &named {

@@ -19,8 +19,12 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     }
     let stored: Access = row::get(store, &key::access()).map_err(failed)?.unwrap_or_default();
     ensure(stored == counted, || format!("stored user counters are {stored:?}, expected {counted:?}"))?;
-    ensure(counted.users == 0 || counted.admins > 0, || "users exist, but none is an administrator".into())?;
-    if counted.users > 0 {
+    // A copy takes what it is given, in several steps, and never opens again once it has had a user.
+    let is_copy = crate::read::catalogue_progress(store).map_err(failed)?.steps > 0;
+    ensure(is_copy || counted.users == 0 || counted.admins > 0, || {
+        "users exist, but none is an administrator".into()
+    })?;
+    if counted.users > 0 || is_copy && crate::read::revision_of(store, 0).map_err(failed)? > 0 {
         callers.insert(0, Caller { revision: 1, name: String::new() });
     }
     let mut found = BTreeMap::new();

@@ -116,4 +116,10 @@ pub enum Act {
     CreateBinding = 30,
     /// A binding was removed.
     DeleteBinding = 31,
+    /// A replica was told to move to another node. This and the next two need version 6.
+    MoveShard = 32,
+    /// Balancing was paused or resumed, or a node's removal was cancelled.
+    ChangeBalancing = 33,
+    /// A shard without surviving replicas was founded again.
+    RefoundShard = 34,
 }

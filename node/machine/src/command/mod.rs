@@ -9,6 +9,7 @@ use bytes::Bytes;
 mod access;
 mod act;
 mod bodies;
+mod catalogue;
 mod consumer;
 mod declare;
 mod forward;
@@ -28,6 +29,10 @@ mod version;
 pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
 pub(crate) use bodies::Bodies;
+pub use catalogue::{
+    ClosePlacement, Floor, HeirCopy, Layout, NodeEntry, PlaceNamespace, Placement, PutLayout, ShardEntry,
+    SyncCatalogue, UserCopy,
+};
 pub use consumer::{Attach, Away, Credit, Detach, Outcome, Settle, SettleRange};
 pub use forward::{Forward, ForwardOn};
 pub use message::{Action, Reschedule, Selector, Unpark};

@@ -380,4 +380,46 @@ operations! {
         audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
+
+    /// Replaces the catalogue's list of nodes and shards.
+    34 PutLayout {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::layout(&c.layout),
+        precheck: Ok(()),
+        apply: ops::put_layout(tx, c),
+        weight: INCREMENTAL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Creates a namespace in a data shard.
+    35 PlaceNamespace {
+        reply: u64 = Reply::Updated { revision } => revision,
+        validate: validate::place_namespace(c),
+        precheck: Ok(()),
+        apply: ops::place_namespace(tx, &c),
+        weight: INCREMENTAL,
+        audit: Some((Act::CreateNamespace, "", c.name.clone())),
+        access: Access::ClusterAdmin,
+    }
+
+    /// Completes or abandons the deletion of a namespace in a data shard.
+    36 ClosePlacement {
+        validate: validate::close_placement(c),
+        precheck: Ok(()),
+        apply: ops::close_placement(tx, &c),
+        weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+
+    /// Updates a copy of the catalogue.
+    37 SyncCatalogue {
+        validate: validate::sync_catalogue(c),
+        precheck: Ok(()),
+        apply: ops::sync_catalogue(tx, c),
+        weight: INCREMENTAL + 2 * SMALL * c.records() as u64,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
 }

@@ -50,6 +50,9 @@ impl Op {
             {
                 "a quota for keys"
             }
+            Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
+                "a second shard"
+            }
             Op::SetSubOptions(_) => "a rate limit, a concurrency limit or keeping statuses",
             Op::Transact(one) if one.cancel.iter().any(|it| it.in_any_state) => {
                 "cancelling a message that is due"

@@ -1,6 +1,7 @@
 //! Starts a new epoch after data loss. Clients may still hold numbers issued in the lost part of the log,
 //! such as a reader's position or a fencing token in a database, so those numbers are never issued again.
 
+use crate::catalogue::Progress;
 use crate::command::BeginEpoch;
 use crate::error::Done;
 use crate::reply::Reply;
@@ -19,5 +20,9 @@ pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> 
     ids.last_consumer = ids.last_consumer.max(last);
     tx.put_message(&key::ids(), &ids)?;
     tx.forget_numbers();
+    let progress = crate::read::catalogue_progress(&tx.rows)?;
+    if progress.begun > 0 && progress.shard == 0 {
+        tx.put_message(&key::catalogue(), &Progress { is_recovering: true, ..progress })?;
+    }
     Ok(Reply::Done)
 }

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 
+use super::catalogue;
 use crate::command::{PutNamespace, Quotas};
 use crate::error::{Done, Stop};
 use crate::limits::NAMESPACES_MAX;
@@ -18,9 +19,15 @@ use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::{self, Ends, Ids, Namespace, Namespaces};
 use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
+use crate::versions::OUTBOXES;
 
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {
     let (name, given) = (Name::of("name", &command.name)?, command.revision);
+    if tx.version >= OUTBOXES
+        && let Some(placement) = catalogue::find(tx, name)?
+    {
+        return catalogue::put_placed(tx, command, placement);
+    }
     let known = lookup::find_namespace(&tx.rows, name)?;
     match (known, command.quotas) {
         (Some(_), _) if given == 0 => return Err(Refusal::NamespaceExists(command.name.clone()).into()),
@@ -34,42 +41,79 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
                 None => delete(tx, id, name)?,
             }
         }
-        (None, Some(quotas)) if given == 0 => create(tx, name, quotas)?,
+        (None, Some(quotas)) if given == 0 => {
+            check_limit(&row::get(&tx.rows, &key::namespaces())?.unwrap_or_default())?;
+            let id = create(tx, name, Ends::default())?;
+            change(tx.namespace(id)?, 1, quotas);
+        }
         (None, _) => return Err(Refusal::UnknownNamespace(command.name.clone()).into()),
     }
     Ok(Reply::Updated { revision: given + 1 })
 }
 
-fn change(row: &mut Namespace, revision: u64, quotas: Quotas) {
+pub(super) fn change(row: &mut Namespace, revision: u64, quotas: Quotas) {
     row.revision = revision;
     row.quotas = Some(quotas).filter(|quotas| *quotas != Quotas::default());
 }
 
-fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, quotas: Quotas) -> Result<(), Stop> {
-    let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
-    if all.count >= NAMESPACES_MAX {
-        return Err(Refusal::LimitReached { what: "namespaces", limit: NAMESPACES_MAX }.into());
+pub(super) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
+    if all.count + all.placed >= NAMESPACES_MAX {
+        return Err(Refusal::LimitReached { what: "namespaces", limit: NAMESPACES_MAX });
     }
+    Ok(())
+}
+
+/// Takes the tombstone of a name, and returns where the name continues.
+pub(super) fn unbury<S: Store>(
+    tx: &mut Tx<'_, S>,
+    all: &mut Namespaces,
+    name: Name<'_>,
+) -> Result<Ends, StoreError> {
     let tombstone_key = key::namespace_tombstone(name);
     let former: Option<Ends> = row::get(&tx.rows, &tombstone_key)?;
     if former.is_some() {
         tx.rows.delete(&tombstone_key)?;
         all.tombstones = all.tombstones.saturating_sub(1);
     }
+    Ok(former.or(all.floor).unwrap_or_default())
+}
+
+/// Leaves a tombstone, unless the common floor is high enough.
+pub(super) fn bury<S: Store>(
+    tx: &mut Tx<'_, S>,
+    all: &mut Namespaces,
+    name: Name<'_>,
+    ends: Ends,
+) -> Result<(), StoreError> {
+    let floor = all.floor.unwrap_or_default();
+    if ends.max(floor) != floor {
+        // Only a recovered shard 0 can have one already.
+        let former: Option<Ends> = row::get(&tx.rows, &key::namespace_tombstone(name))?;
+        tx.put_message(&key::namespace_tombstone(name), &ends.max(former.unwrap_or_default()))?;
+        all.tombstones += u64::from(former.is_none());
+        if all.tombstones > NAMESPACES_MAX {
+            forget_one(tx, all)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the new namespace's id. Its numbers start at `floor` or above.
+pub(super) fn create<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, floor: Ends) -> Result<u32, StoreError> {
+    let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
+    let begin = unbury(tx, &mut all, name)?.max(floor);
     all.count += 1;
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_namespace = ids.last_namespace.max(NAMESPACE_DEFAULT) + 1;
     tx.put_message(&key::ids(), &ids)?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.insert(&key::namespace_name(name), row::of_u32(ids.last_namespace))?;
-    let begin = former.or(all.floor).unwrap_or_default();
     let row = tx.namespace(ids.last_namespace)?;
-    change(row, 1, quotas);
     (row.floor_position, row.floor_token, row.last_version) = (begin.position, begin.token, begin.version);
-    Ok(())
+    Ok(ids.last_namespace)
 }
 
-fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), Stop> {
+pub(super) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), Stop> {
     let row = *tx.namespace(id)?;
     let keys = row.kv_keys + row.records;
     if row.queues > 0 || keys > 0 {
@@ -81,14 +125,7 @@ fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> Result<(), S
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
-    let floor = all.floor.unwrap_or_default();
-    if row.ends().max(floor) != floor {
-        tx.put_message(&key::namespace_tombstone(name), &row.ends())?;
-        all.tombstones += 1;
-        if all.tombstones > NAMESPACES_MAX {
-            forget_one(tx, &mut all)?;
-        }
-    }
+    bury(tx, &mut all, name, row.ends())?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::namespace_name(name))?;
     if row.tombstones > 0 {

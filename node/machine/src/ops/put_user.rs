@@ -4,6 +4,7 @@
 //! and is rejected if that has changed by the time it is applied (`Tx::revision_of`). Permissions are
 //! therefore checked in one place, on admission, and a change takes effect exactly at its log entry.
 
+use super::catalogue;
 use crate::command::{PutUser, User};
 use crate::error::Done;
 use crate::limits::USERS_MAX;
@@ -17,6 +18,7 @@ use crate::versions::OUTBOXES;
 
 pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
     let PutUser { name, revision: given, user } = command;
+    let progress = if tx.version >= OUTBOXES { catalogue::owned(tx)? } else { Default::default() };
     let name_key = key::user(UserName::of(&name)?);
     let before: Option<row::User> = row::get(&tx.rows, &name_key)?;
     match &before {
@@ -42,7 +44,7 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         Some(row) => row.id,
         None => {
             let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
-            ids.last_user += 1;
+            ids.last_user = ids.last_user.saturating_add(1);
             tx.put_message(&key::ids(), &ids)?;
             ids.last_user
         }
@@ -67,5 +69,6 @@ pub(crate) fn put_user<S: Store>(tx: &mut Tx<'_, S>, command: PutUser) -> Done {
         }
     }
     tx.forget_callers();
+    catalogue::changed(tx, progress)?;
     Ok(Reply::Updated { revision })
 }

@@ -2,6 +2,7 @@
 //! query sees only what the given store holds, so the caller must choose a store that is recent enough.
 
 mod acts;
+mod catalogue;
 mod consumers;
 mod differences;
 mod error;
@@ -26,6 +27,7 @@ mod users;
 mod warnings;
 
 pub use acts::{Acts, acts};
+pub use catalogue::{catalogue, catalogue_progress, layout, namespace_floor, placement};
 pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
 pub use differences::differences;
 pub use error::ReadError;

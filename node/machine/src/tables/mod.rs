@@ -39,7 +39,8 @@ pub enum Table {
     /// (u128); 4 = the active version (u32), absent while it is the first; 5 = how many users there are
     /// (`row::Access`), absent while there are none; 6 = how many namespaces there are besides `default`
     /// (`row::Namespaces`), absent while there never was one; 7 = the key of the subscription that examines
-    /// messages in the next tick, absent if that is the first one that is behind.
+    /// messages in the next tick, absent if that is the first one that is behind; 8 = `catalogue::Progress`
+    /// and 9 = `command::Layout`, both absent until the cluster has a catalogue.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,
@@ -212,4 +213,6 @@ pub enum Table {
     Bucket = 60,
     /// Finished messages. Key: namespace, queue, seat, xxh3-128 of the id. Value: `row::Status`.
     Status = 61,
+    /// The namespaces in data shards. Key: name. Value: `command::Placement`.
+    Placement = 62,
 }

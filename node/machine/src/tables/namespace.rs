@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::command::Quotas;
+use crate::command::{Floor, Quotas};
 
 /// See [`super::Table::Namespace`].
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -120,6 +120,9 @@ pub(crate) struct Namespaces {
     /// Where names without such a row begin.
     #[prost(message, optional, tag = "3")]
     pub floor: Option<Ends>,
+    /// Rows in [`super::Table::Placement`].
+    #[prost(uint64, tag = "4")]
+    pub placed: u64,
 }
 
 /// See [`super::Table::NamespaceTombstone`]: positions, tokens and versions of the KV that are not used
@@ -145,5 +148,18 @@ impl Ends {
             token: self.token.max(other.token),
             version: self.version.max(other.version),
         }
+    }
+}
+
+impl From<Floor> for Ends {
+    fn from(Floor { position, token, version }: Floor) -> Self {
+        let next = |last: u64| last + u64::from(last > 0);
+        Self { position: next(position), token: next(token), version }
+    }
+}
+
+impl From<Ends> for Floor {
+    fn from(Ends { position, token, version }: Ends) -> Self {
+        Self { position: position.saturating_sub(1), token: token.saturating_sub(1), version }
     }
 }

@@ -4,6 +4,7 @@
 //! again, and `ops/` relies on that. Message contents are checked on admission by [`admit`], and each range
 //! of a settle is checked when it is applied.
 
+mod catalogue;
 mod content;
 mod field;
 mod messages;
@@ -12,6 +13,7 @@ mod topology;
 mod transact;
 mod user;
 
+pub(crate) use catalogue::{close_placement, layout, place_namespace, sync_catalogue};
 pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};

@@ -14,8 +14,12 @@ use crate::names::{Name, UserName};
 use crate::reply::Refusal;
 
 pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
-    UserName::of(&command.name)?;
-    let Some(user) = &command.user else { return Ok(()) };
+    user(&command.name, command.user.as_ref())
+}
+
+pub(super) fn user(name: &str, user: Option<&crate::command::User>) -> Result<(), Refusal> {
+    UserName::of(name)?;
+    let Some(user) = user else { return Ok(()) };
     at_most("user", user.encoded_len() as u64, USER_BYTES_MAX as u64, "bytes")?;
     at_most(
         "password",

@@ -224,7 +224,11 @@ fn no_operation_touches_more_rows_than_the_entry_limit() {
 }
 
 /// These change a few rows of their own, whatever the queues hold. What follows from them is left to ticks.
-const FEW_ROWS: [&str; 14] = [
+const FEW_ROWS: [&str; 18] = [
+    "PutLayout",
+    "PlaceNamespace",
+    "ClosePlacement",
+    "SyncCatalogue",
     "SetSubOptions",
     "DeclareExchange",
     "DeclareQueue",

@@ -131,7 +131,8 @@ fn valid() -> Vec<Op> {
         Op::DeleteQueue(DeleteQueue { namespace: "default".into(), name: "strict".into() }),
         Op::Tick(Tick {}),
     ];
-    [all, crate::status::everything_new(1), crate::exchanges::everything_new(), administrative()].concat()
+    let newer = [crate::status::everything_new(1), crate::exchanges::everything_new()].concat();
+    [all, newer, administrative(), crate::catalogue::everything_new()].concat()
 }
 
 /// What clients do not work with, but run the cluster.

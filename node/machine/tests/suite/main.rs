@@ -1,5 +1,6 @@
 //! Example-based tests of the state machine. They share one binary to save compile time.
 
+mod catalogue;
 mod common;
 
 mod audit_log;

@@ -33,7 +33,7 @@ impl Replica {
     }
 
     async fn begin(parts: Parts) -> Result<Self, Error> {
-        let Parts { me, shard, settings, log, state, transport, applied, gate, wall_ms } = parts;
+        let Parts { me, settings, log, state, transport, applied, gate, wall_ms } = parts;
         check_version(&state, &gate)?;
         let machine = StateMachine::new(state.clone(), applied, gate.clone());
         let checkpoints = machine.checkpoints();
@@ -41,7 +41,7 @@ impl Replica {
         let (reports, resets) = (Arc::<Reports>::default(), Arc::<Resets>::default());
         let network = Arc::new(Network {
             me: me.clone(),
-            shard,
+            shard: me.shard,
             transport: transport.clone(),
             members: OnceLock::new(),
             addresses: Arc::new(Addresses::of(me.node_id, me.place.clone())),
@@ -77,7 +77,7 @@ impl Replica {
         let tasks = Mutex::new(vec![tokio::spawn(watcher)]);
         let health = Health::new(log.clone(), state.clone(), settings.silent_after());
         let replica = Self(Arc::new(Inner {
-            shard,
+            shard: me.shard,
             me,
             settings,
             raft,

@@ -60,6 +60,8 @@ impl Replica {
         let index = |id: &Option<crate::types::LogId>| id.as_ref().map_or(0, |id| id.index);
         Ok(wire::PeerReplica {
             shard: self.0.shard,
+            id: self.0.me.node_id,
+            voter: metrics.membership_config.voter_ids().any(|id| id == self.0.me.node_id),
             role: role.into(),
             term: metrics.current_term,
             last: metrics.last_log_index.unwrap_or(0),
@@ -88,6 +90,11 @@ impl Replica {
     pub fn agreed_time(&self) -> AgreedTime {
         let voters = self.0.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
         self.0.network.clocks.agreed((self.0.me.node_id, self.wall_ms()), &voters)
+    }
+
+    /// Whether its disk is healthy and it is not drained.
+    pub fn may_lead(&self) -> bool {
+        !self.0.health.report().is_in_need(self.0.settings.log_stall_after)
     }
 
     /// Whether others are to lead.

@@ -156,6 +156,7 @@ impl Node {
         let addr = listener.local_addr().expect("an address").to_string();
         let place = Place { peer_addr: addr.clone(), client_addr: addr.clone() };
         let me = Me {
+            shard: 0,
             cluster_id: [9; 16],
             node_id: id,
             incarnation,
@@ -170,7 +171,6 @@ impl Node {
         let transport: Arc<dyn Transport> = Arc::new(Tcp);
         let replica = Replica::start(Parts {
             me: me.clone(),
-            shard: 0,
             settings,
             log: shard,
             state,
@@ -182,7 +182,7 @@ impl Node {
         let replica = replica.await.expect("a replica");
         let local = LocalNode { name: name.clone(), incarnation, place, versions };
         let api = PeerApi::new(local, Some(me), mpsc::channel(1).0, mpsc::channel(1).0);
-        api.add_replica(0, replica.clone());
+        api.add_replica(replica.clone());
         let incoming = futures::stream::unfold(listener, |mut listener| async move {
             let accepted: Result<BoxedIo, std::io::Error> = listener.accept().await;
             Some((accepted, listener))

@@ -20,7 +20,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Protocol;
-use crate::edge::listen::descriptors::PEER_CONNECTIONS_MAX;
 use crate::edge::listen::slots::Slots;
 use crate::edge::listen::{Guarded, HTTP2_PREFACE_BYTES};
 use crate::service::Service;
@@ -76,9 +75,8 @@ pub fn split(
             None
         }
     };
-    // More than there are slots, so that a new connection can always evict a silent one.
-    let of_raft =
-        incoming.map(sort).buffer_unordered(2 * PEER_CONNECTIONS_MAX).filter_map(std::future::ready);
+    // The slots bound them. A lower bound here could keep a new connection from evicting a silent one.
+    let of_raft = incoming.map(sort).buffer_unordered(usize::MAX).filter_map(std::future::ready);
     (of_raft, [grpc, http].map(ReceiverStream::new))
 }
 

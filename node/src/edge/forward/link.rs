@@ -1,5 +1,6 @@
 //! The HTTP/2 connection over which one client connection's requests reach the leader.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,9 +36,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.
 const RELAY_AFTER_STOP: Duration = Duration::from_secs(1);
 
-/// A client connection's link to the leader, if it has one. The link closes with that connection.
+/// A client connection's links to the leaders, by shard. They close with that connection.
 #[derive(Default)]
-pub struct Upstream(Mutex<Option<Link>>);
+pub struct Upstream(parking_lot::Mutex<BTreeMap<u32, Arc<Mutex<Option<Link>>>>>);
 
 #[derive(Clone)]
 pub(super) struct Link {
@@ -61,10 +62,12 @@ impl Upstream {
     /// The open link to `leader`, or else the one that `connect` makes.
     pub(super) async fn link_to(
         &self,
+        shard: u32,
         leader: MemberId,
         connect: impl Future<Output = io::Result<Link>>,
     ) -> io::Result<Link> {
-        let mut current = self.0.lock().await;
+        let of_shard = self.0.lock().entry(shard).or_default().clone();
+        let mut current = of_shard.lock().await;
         *current = current.take().filter(|link| link.leader == leader && !link.sender.is_closed());
         match &*current {
             Some(link) => Ok(link.clone()),

@@ -1,6 +1,6 @@
-//! Forwards a follower's requests to the leader, so that clients can use any node.
+//! Forwards requests to their shard's leader, so that clients can use any node.
 //!
-//! For each client connection that needs it, the follower opens one connection to the leader's peer port.
+//! For each client connection and shard that needs it, the node opens one connection to the leader's peer port.
 //! After a [`handshake`], the leader serves it like a client's own connection, so its limits and quotas apply
 //! unchanged. See `docs/adr/015-forwarding.md`.
 
@@ -10,7 +10,7 @@ mod link;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use quorate_raft::transport::Transport;
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::Semaphore;
@@ -19,7 +19,7 @@ use tonic::body::Body;
 use super::listen::Connection;
 use super::listen::slots::Slots;
 use crate::service::Service;
-use crate::service::leader::Leader;
+use crate::service::leader::{Host, MemberId};
 use link::Link;
 
 pub use link::{Lost, Relayed, Upstream};
@@ -30,6 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const SUCCESSOR_WAIT: Duration = Duration::from_millis(250);
 /// Each handshake takes a slot on the leader's peer port. A burst must not evict Raft's connections there.
 const HANDSHAKES_MAX: usize = 16;
+/// Marks a request that a node without a replica has forwarded.
+const GUESSED_HEADER: &str = "x-quorate-leader-guessed";
 
 /// Forwards requests. Clones share its limits.
 #[derive(Clone)]
@@ -73,28 +75,51 @@ impl Forwarder {
         Self(Arc::clone(&self.0), Protocol::Http)
     }
 
-    /// Whether requests may have to be forwarded at the moment.
-    pub fn is_needed(&self) -> bool {
-        self.0.service.is_follower() && !planted(Bug::FollowerNeverForwards)
+    /// Whether requests for a shard may have to be forwarded at the moment.
+    pub fn is_needed(&self, shard: u32) -> bool {
+        self.0.service.is_follower(shard) && !planted(Bug::FollowerNeverForwards)
     }
 
-    /// Sends a request to the leader; with `only_to`, only if that is the leader's client address.
-    pub async fn forward(&self, request: Request<Body>, only_to: Option<String>) -> Forwarded {
-        // One hop at most: two nodes that take each other for the leader must not form a loop.
-        let connection = request.extensions().get::<Connection>().filter(|it| !it.is_forwarded).cloned();
-        let Some(connection) = connection else { return Forwarded::Kept(request) };
-        let link = tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, only_to)).await;
+    /// Whether the cluster has data shards.
+    pub fn has_data_shards(&self) -> bool {
+        self.0.service.has_data_shards()
+    }
+
+    /// Whether this node has a replica of the shard.
+    pub fn has_replica(&self, shard: u32) -> bool {
+        self.0.service.has_replica(shard)
+    }
+
+    /// Sends a request to a shard's leader; with `only_to`, only if that is the leader's client address.
+    pub async fn forward(
+        &self,
+        mut request: Request<Body>,
+        shard: u32,
+        only_to: Option<String>,
+    ) -> Forwarded {
+        // Two nodes that take each other for the leader must not form a loop. So there is one hop, and a
+        // second only after a guess by a node without a replica.
+        let was_guessed = request.headers_mut().remove(GUESSED_HEADER).is_some();
+        let connection =
+            request.extensions().get::<Connection>().filter(|it| !it.is_forwarded || was_guessed);
+        let Some(connection) = connection.cloned() else { return Forwarded::Kept(request) };
+        let link = tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, shard, only_to)).await;
         let Ok(Some(link)) = link else { return Forwarded::Kept(request) };
+        if !connection.is_forwarded && !self.has_replica(shard) {
+            request.headers_mut().insert(GUESSED_HEADER, HeaderValue::from_static("true"));
+        }
         self.0.service.meters().forwarded_call();
         link.send(request, self.0.service.until_stopping()).await
     }
 
-    async fn link(&self, connection: &Connection, only_to: Option<String>) -> Option<Link> {
-        let is_wanted = |leader: &Leader| only_to.as_ref().is_none_or(|addr| *addr == leader.client_addr);
+    async fn link(&self, connection: &Connection, shard: u32, only_to: Option<String>) -> Option<Link> {
+        let is_wanted = |leader: &Host| only_to.as_ref().is_none_or(|addr| *addr == leader.client_addr);
         loop {
-            let leader = self.0.service.other_leader().await.filter(is_wanted)?;
+            let leader = self.0.service.other_leader(shard).await.filter(is_wanted)?;
+            let id = MemberId { node_id: leader.id, ..self.0.service.member_id()? };
             let connected = async {
-                let link = connection.upstream.link_to(leader.id, self.connect(connection, &leader)).await;
+                let link =
+                    connection.upstream.link_to(shard, id, self.connect(connection, &leader, id)).await;
                 if let Err(error) = &link {
                     tracing::debug!("cannot forward to the leader at {}: {error}", leader.peer_addr);
                     tokio::time::sleep(SUCCESSOR_WAIT).await;
@@ -103,19 +128,19 @@ impl Forwarder {
             };
             tokio::select! {
                 biased;
-                () = self.0.service.leader_replaced(&leader) => {}
+                () = self.0.service.leader_replaced(shard, &leader) => {}
                 link = connected => return link,
             }
         }
     }
 
-    async fn connect(&self, connection: &Connection, leader: &Leader) -> std::io::Result<Link> {
+    async fn connect(&self, connection: &Connection, leader: &Host, id: MemberId) -> std::io::Result<Link> {
         let _permit = self.0.handshakes.acquire().await.map_err(std::io::Error::other)?;
         let slot = self.0.slots.take().ok_or_else(|| std::io::Error::other("connection limit reached"))?;
         // A slot without a call counts as idle, and could be evicted during the handshake.
         let _call = slot.call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
-        handshake::request(&mut io, (self.1, leader.id), connection.user.as_deref()).await?;
-        Link::over(io, slot, leader.id).await
+        handshake::request(&mut io, (self.1, id), connection.user.as_deref()).await?;
+        Link::over(io, slot, id).await
     }
 }

@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_machine::Versions;
-use quorate_machine::command::{Actor, Recorded};
+use quorate_machine::command::{Actor, Layout, Recorded};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_raft::{ReplicaStatus, Upkeep, Work};
@@ -12,10 +12,13 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::convert;
 use super::credentials::credentials;
+use super::layout::overview_out;
 use super::status::Failure;
 use crate::edge::openmetrics;
+use crate::service::FIRST;
 use crate::service::cluster::NodeStatus;
 use crate::service::diagnose::Diagnosis;
+use crate::service::error::Unavailable;
 use crate::service::recover::Survivor;
 
 #[tonic::async_trait]
@@ -27,8 +30,8 @@ impl Cluster for Api {
         request: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
-        let found = self.0.members(&context).map_err(Failure::from)?;
+        let context = self.admit_to_node(&who).await?;
+        let found = self.0.members(&context, who.shard.unwrap_or(FIRST)).await.map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| v1::Member {
             id: member.id,
             name: member.peer.name.clone(),
@@ -51,9 +54,16 @@ impl Cluster for Api {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_node(&who).await?;
         let accounts = self.0.accounts(&context).await.map_err(Failure::from)?;
-        let replicas = accounts.into_iter().flat_map(replicas_out).collect();
+        let layout = self.0.directory().layout();
+        let mut replicas: Vec<_> =
+            accounts.into_iter().flat_map(|node| replicas_out(node, &layout)).collect();
+        // A client that does not know of shards would take their replicas for more members.
+        replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
+        // A replica that has moved away is deleted a moment later.
+        replicas.retain(|it| layout.shard(it.shard).is_none_or(|entry| entry.uses(&it.name)));
+        replicas.sort_by_key(|replica| replica.shard);
         self.long(&context, v1::StatusResponse { replicas })
     }
 
@@ -62,7 +72,7 @@ impl Cluster for Api {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_shard(&who).await?;
         let v1::TransferLeaderRequest { name: to, instead_of } = request.into_inner();
         let name = self.0.transfer_leader(&context, &to, &instead_of).await.map_err(Failure::from)?;
         Ok(Response::new(v1::TransferLeaderResponse { name }))
@@ -70,7 +80,7 @@ impl Cluster for Api {
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_node(&who).await?;
         let v1::DrainRequest { name, drained } = request.into_inner();
         self.0.drain(&context, &name, drained).await.map_err(Failure::from)?;
         Ok(Response::new(v1::DrainResponse {}))
@@ -92,7 +102,7 @@ impl Cluster for Api {
         request: Request<v1::RecoverRequest>,
     ) -> Result<Response<v1::RecoverResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_shard(&who).await?;
         let survivors = self.0.survivors(&context).await.map_err(Failure::from)?;
         let v1::RecoverRequest { name } = request.into_inner();
         if !name.is_empty() {
@@ -106,7 +116,11 @@ impl Cluster for Api {
         &self,
         request: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let context = self.admit(&credentials(&request), String::new()).await?;
+        let who = credentials(&request);
+        let context = self.admit(&who, String::new()).await?;
+        if who.shard.is_none() && self.0.has_data_shards() {
+            return Err(Failure::from(Unavailable::ClientTooOld(FIRST)).into());
+        }
         let v1::BackupRequest { bytes_per_second } = request.into_inner();
         let pieces = self.0.backup(&context, bytes_per_second).await.map_err(Failure::from)?;
         let answers = pieces.map(|data| Ok(v1::BackupResponse { data: data.map_err(Failure::from)? }));
@@ -117,7 +131,7 @@ impl Cluster for Api {
         &self,
         request: Request<v1::CompactRequest>,
     ) -> Result<Response<v1::CompactResponse>, Status> {
-        let context = self.admit(&credentials(&request), String::new()).await?;
+        let context = self.admit_to_shard(&credentials(&request)).await?;
         let v1::CompactRequest { name, id } = request.into_inner();
         let upkeep = Upkeep { id, work: Work::Compact };
         let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
@@ -125,7 +139,7 @@ impl Cluster for Api {
     }
 
     async fn scrub(&self, request: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
-        let context = self.admit(&credentials(&request), String::new()).await?;
+        let context = self.admit_to_shard(&credentials(&request)).await?;
         let v1::ScrubRequest { name, id, bytes_per_second } = request.into_inner();
         let upkeep = Upkeep { id, work: Work::Scrub { bytes_per_second } };
         let so_far = self.0.upkeep(&context, &name, upkeep).await.map_err(Failure::from)?;
@@ -137,9 +151,9 @@ impl Cluster for Api {
         request: Request<v1::DiagnoseRequest>,
     ) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_node(&who).await?;
         let Diagnosis { name, program, settings, log, samples } =
-            self.0.diagnose(&context, &who).await.map_err(Failure::from)?;
+            self.0.diagnose(&context, &who.credentials).await.map_err(Failure::from)?;
         // The rest is of use without them.
         let metrics = openmetrics::page(samples).unwrap_or_default();
         self.long(&context, v1::DiagnoseResponse { name, program: program.into(), settings, log, metrics })
@@ -147,7 +161,7 @@ impl Cluster for Api {
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_shard(&who).await?;
         let v1::AuditRequest { since_ms, user, from, limit } = request.into_inner();
         let found = self.0.acts(&context, since_ms, &user, from, limit).await.map_err(Failure::from)?;
         let acts = found.acts.into_iter().map(act_out).collect();
@@ -159,9 +173,9 @@ impl Cluster for Api {
         request: Request<v1::VersionRequest>,
     ) -> Result<Response<v1::VersionResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_node(&who).await?;
         let active = self.0.active_version(&context).map_err(Failure::from)?;
-        let found = self.0.members(&context).map_err(Failure::from)?;
+        let found = self.0.members(&context, FIRST).await.map_err(Failure::from)?;
         let members = found.membership.members.iter().map(|member| {
             let Versions { reads_from, reads_to, writes } = member.peer.versions;
             v1::MemberVersions { id: member.id, name: member.peer.name.clone(), reads_from, reads_to, writes }
@@ -179,12 +193,72 @@ impl Cluster for Api {
         let active = self.0.raise_version(&context, to).await.map_err(Failure::from)?;
         Ok(Response::new(v1::RaiseVersionResponse { active }))
     }
+
+    async fn locate(
+        &self,
+        request: Request<v1::LocateRequest>,
+    ) -> Result<Response<v1::LocateResponse>, Status> {
+        self.admit_to_node(&credentials(&request)).await?;
+        let (shard, leader) = self.0.locate(&request.into_inner().namespace).await;
+        let shards = vec![v1::Location { shard, leader_addr: leader.unwrap_or_default() }];
+        Ok(Response::new(v1::LocateResponse { shards }))
+    }
+
+    async fn shards(
+        &self,
+        request: Request<v1::ShardsRequest>,
+    ) -> Result<Response<v1::ShardsResponse>, Status> {
+        let context = self.admit_to_node(&credentials(&request)).await?;
+        self.long(&context, overview_out(self.0.overview(&context).await.map_err(Failure::from)?))
+    }
+
+    async fn move_shard(
+        &self,
+        request: Request<v1::MoveShardRequest>,
+    ) -> Result<Response<v1::MoveShardResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::MoveShardRequest { shard, from, to } = request.into_inner();
+        self.0.move_shard(&context, shard, &from, &to).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::MoveShardResponse {}))
+    }
+
+    async fn set_balancing(
+        &self,
+        request: Request<v1::SetBalancingRequest>,
+    ) -> Result<Response<v1::SetBalancingResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        self.0.set_balancing(&context, request.into_inner().paused).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::SetBalancingResponse {}))
+    }
+
+    async fn set_leaving(
+        &self,
+        request: Request<v1::SetLeavingRequest>,
+    ) -> Result<Response<v1::SetLeavingResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::SetLeavingRequest { name, leaving } = request.into_inner();
+        self.0.set_leaving(&context, &name, leaving).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::SetLeavingResponse {}))
+    }
+
+    async fn refound_shard(
+        &self,
+        request: Request<v1::RefoundShardRequest>,
+    ) -> Result<Response<v1::RefoundShardResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::RefoundShardRequest { shard, name } = request.into_inner();
+        self.0.refound_shard(&context, shard, &name).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::RefoundShardResponse {}))
+    }
 }
 
-/// A member's own account of its replicas, or one line that it is unreachable.
-fn replicas_out(mut account: NodeStatus) -> Vec<v1::ReplicaStatus> {
-    let unreachable = || vec![ReplicaStatus { role: "unreachable".into(), ..ReplicaStatus::default() }];
-    let replicas = account.replicas.take().unwrap_or_else(unreachable);
+/// A member's own account of its replicas, or a line for each that it is unreachable.
+fn replicas_out(mut account: NodeStatus, layout: &Layout) -> Vec<v1::ReplicaStatus> {
+    let data_shards = layout.shards.iter().filter(|entry| entry.wants(&account.name)).map(|entry| entry.id);
+    let expected = (!account.is_data_node).then_some(FIRST).into_iter().chain(data_shards);
+    let unreachable =
+        |shard| ReplicaStatus { shard, role: "unreachable".into(), voter: true, ..ReplicaStatus::default() };
+    let replicas = account.replicas.take().unwrap_or_else(|| expected.map(unreachable).collect());
     replicas.into_iter().map(|replica| replica_out(&account, replica)).collect()
 }
 
@@ -223,7 +297,7 @@ fn replica_out(account: &NodeStatus, replica: ReplicaStatus) -> v1::ReplicaStatu
         reserve: replica.reserve,
         disk: disk.into(),
         log_stalled_ms: replica.log_stalled_ms,
-        voter: account.voter,
+        voter: if replica.shard == FIRST { account.voter } else { replica.voter },
         drained: replica.drained,
         clock_ahead_ms: account.clock_ahead_ms,
         data_loss_epoch: replica.data_loss_epoch,

@@ -12,9 +12,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
 use super::Api;
+use super::credentials::Who;
 use super::status::Failure;
 use crate::service::Context;
-use crate::service::access::credentials::Credentials;
 use crate::service::reason::Reason;
 
 /// A stream without a request for this long is ended.
@@ -23,7 +23,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Answers the requests in order, until they end, the credentials are rejected, or the node stops.
 pub(super) fn responses(
     api: Api,
-    who: Credentials,
+    who: Who,
     requests: Streaming<v1::CommitRequest>,
 ) -> impl Stream<Item = Result<v1::CommitResponse, Status>> + Send {
     let ended = api.0.until_stopping();
@@ -46,7 +46,7 @@ pub(super) fn responses(
 impl Api {
     async fn commit_all(
         &self,
-        who: &Credentials,
+        who: &Who,
         request: v1::CommitRequest,
         ended: &CancellationToken,
     ) -> Result<v1::CommitResponse, Status> {

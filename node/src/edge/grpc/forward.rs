@@ -7,21 +7,23 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Either};
 use http::{HeaderMap, Request, Response};
 use http_body::Frame;
-use quorate_proto::{REDIRECT_HEADER, UNREACHABLE_HEADER};
+use quorate_proto::{REDIRECT_HEADER, SHARD_HEADER, UNREACHABLE_HEADER};
 use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
 
+use super::credentials::shard_in;
 use super::status::Failure;
 use crate::edge::forward::{Forwarded, Forwarder, Relayed};
+use crate::service::FIRST;
 
-/// The methods of `Cluster` that any member serves itself.
-const LOCAL: [&str; 8] = ["Members", "Status", "Version", "Diagnose", "Drain", "Compact", "Scrub", "Recover"];
+/// The methods of `Cluster` that every node serves itself.
+const OF_NODE: [&str; 7] = ["Members", "Status", "Version", "Diagnose", "Drain", "Locate", "Shards"];
+/// Those that every node with a replica of the shard serves.
+const OF_REPLICA: [&str; 3] = ["Compact", "Scrub", "Recover"];
 
-/// Health checks and reflection are local, too.
-fn needs_leader(path: &str) -> bool {
-    let is_local = path.strip_prefix("/quorate.v1.Cluster/").is_some_and(|method| LOCAL.contains(&method));
-    path.starts_with("/quorate.v1.") && !is_local
+fn is_one_of(methods: &[&str], path: &str) -> bool {
+    path.strip_prefix("/quorate.v1.Cluster/").is_some_and(|method| methods.contains(&method))
 }
 
 impl<S> tower::Layer<S> for Forwarder {
@@ -53,18 +55,28 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if !self.forwarder.is_needed() || !needs_leader(request.uri().path()) {
+        let shard = request.headers().get(SHARD_HEADER).map_or(FIRST, |value| shard_in(value.as_bytes()));
+        let path = request.uri().path();
+        let needs_replica = is_one_of(&OF_REPLICA, path);
+        // Health checks and reflection are local, too.
+        if !self.forwarder.is_needed(shard)
+            || !path.starts_with("/quorate.v1.")
+            || is_one_of(&OF_NODE, path)
+            || path == "/quorate.v1.Users/WhoAmI" && self.forwarder.has_data_shards()
+            || needs_replica && self.forwarder.has_replica(shard)
+        {
             return Either::Left(self.local.call(request));
         }
         let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
         let only_to = match (header(REDIRECT_HEADER), header(UNREACHABLE_HEADER)) {
+            _ if needs_replica => None,
             (Some("true"), None) => return Either::Left(self.local.call(request)),
             (Some("true"), unreachable) => unreachable.map(str::to_owned),
             _ => None,
         };
         let Self { local, forwarder } = self.clone();
         Either::Right(Box::pin(async move {
-            match forwarder.forward(request, only_to).await {
+            match forwarder.forward(request, shard, only_to).await {
                 Forwarded::Answered(response) => Ok(response.map(|body| Body::new(WithStatus(Some(body))))),
                 Forwarded::Kept(request) => local.oneshot(request).await,
                 Forwarded::Lost(lost) => Ok(Status::from(Failure::from(lost)).into_http()),

@@ -7,6 +7,7 @@ mod convert;
 mod credentials;
 mod forward;
 mod kv;
+mod layout;
 mod namespaces;
 mod producer;
 mod queues;
@@ -45,9 +46,9 @@ use tower::util::MapResponseLayer;
 use super::forward::Forwarder;
 use super::listen::answer::Whole;
 use super::listen::request::HalfRead;
-use crate::service::access::credentials::Credentials;
 use crate::service::connections::{ConnectionId, Share};
-use crate::service::{Context, Service};
+use crate::service::{Context, FIRST, Service, Target};
+use credentials::Who;
 use status::Failure;
 
 /// Largest request of a service that is sent no messages, in bytes.
@@ -88,8 +89,18 @@ impl Api {
         Self(service)
     }
 
-    async fn admit(&self, who: &Credentials, namespace: String) -> Result<Context, Failure> {
-        Ok(self.0.admit(who, namespace).await?)
+    async fn admit(&self, who: &Who, namespace: String) -> Result<Context, Failure> {
+        Ok(self.0.admit_for(&who.credentials, Target::NamespaceIn(namespace, who.shard)).await?)
+    }
+
+    /// Admits a call that concerns the shard in its header.
+    async fn admit_to_shard(&self, who: &Who) -> Result<Context, Failure> {
+        Ok(self.0.admit_for(&who.credentials, Target::Shard(who.shard.unwrap_or(FIRST))).await?)
+    }
+
+    /// Admits a call that every node serves.
+    async fn admit_to_node(&self, who: &Who) -> Result<Context, Failure> {
+        Ok(self.0.admit_for(&who.credentials, Target::Node).await?)
     }
 
     /// An answer that may be long, with the room that it takes until the client has taken it.

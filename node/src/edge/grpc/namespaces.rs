@@ -11,7 +11,7 @@ use super::Api;
 use super::credentials::{connection, credentials};
 use super::status::Failure;
 use crate::service::error::QueryError;
-use crate::service::namespaces::NewQuotas;
+use crate::service::namespaces::{Listed, NewQuotas};
 
 #[tonic::async_trait]
 impl Namespaces for Api {
@@ -20,10 +20,10 @@ impl Namespaces for Api {
         request: Request<v1::CreateNamespaceRequest>,
     ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
         let who = credentials(&request);
-        let v1::CreateNamespaceRequest { name, quotas } = request.into_inner();
+        let v1::CreateNamespaceRequest { name, quotas, partitions } = request.into_inner();
         let context = self.admit(&who, String::new()).await?;
-        self.0.create_namespace(&context, name, quotas_in(quotas)).await.map_err(Failure::from)?;
-        Ok(Response::new(v1::CreateNamespaceResponse {}))
+        let created = self.0.create_namespace(&context, name, quotas_in(quotas), partitions).await;
+        Ok(Response::new(v1::CreateNamespaceResponse { shard: created.map_err(Failure::from)? }))
     }
 
     async fn update(
@@ -67,7 +67,8 @@ impl Namespaces for Api {
         let who = credentials(&request);
         let v1::ShowNamespaceRequest { name } = request.into_inner();
         let context = self.admit(&who, name).await?;
-        let namespace = Some(namespace_out(self.0.namespace(&context).await.map_err(Failure::from)?));
+        let info = self.0.namespace(&context).await.map_err(Failure::from)?;
+        let namespace = Some(namespace_out(Listed { info, shard: context.shard(), is_available: true }));
         Ok(Response::new(v1::ShowNamespaceResponse { namespace }))
     }
 
@@ -105,7 +106,7 @@ fn quotas_in(quotas: Option<v1::Quotas>) -> NewQuotas {
     NewQuotas { others, keys, idempotency_keys }
 }
 
-fn namespace_out(info: NamespaceInfo) -> v1::Namespace {
+fn namespace_out(Listed { info, shard, is_available }: Listed) -> v1::Namespace {
     let NamespaceInfo {
         name,
         revision,
@@ -140,5 +141,7 @@ fn namespace_out(info: NamespaceInfo) -> v1::Namespace {
         keys,
         bytes,
         idempotency_keys,
+        shard,
+        unavailable: !is_available,
     }
 }

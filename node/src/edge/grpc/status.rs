@@ -155,6 +155,7 @@ fn code(reason: Reason) -> Code {
         | Reason::UnknownProducer
         | Reason::UnknownConsumer
         | Reason::UnknownMember
+        | Reason::UnknownShard
         | Reason::UnknownUser => Code::NotFound,
         Reason::QueueExists | Reason::SubscriptionExists | Reason::UserExists | Reason::NamespaceExists => {
             Code::AlreadyExists
@@ -175,7 +176,10 @@ fn code(reason: Reason) -> Code {
         | Reason::NeverLeased
         | Reason::QuorumAtRisk
         | Reason::VersionNotRead
+        | Reason::WrongShard
+        | Reason::ClientTooOld
         | Reason::MemberUnfit => Code::FailedPrecondition,
+        Reason::ShardsLagging => Code::DeadlineExceeded,
         Reason::OutOfRange => Code::OutOfRange,
         Reason::QueueFull
         | Reason::LimitReached

@@ -94,7 +94,7 @@ impl Users for Api {
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let who = credentials(&request);
-        let context = self.admit(&who, String::new()).await?;
+        let context = self.admit_to_node(&who).await?;
         let found = self.0.who_am_i(&context).await.map_err(Failure::from)?;
         let mut response = v1::WhoAmIResponse::default();
         if let Some((user, by)) = found {

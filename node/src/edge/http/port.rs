@@ -70,14 +70,14 @@ impl Port {
         Taken::around(response, Some(call), self.service.send_budget()).map(Body::new)
     }
 
-    /// Whether another node leads, so that requests have to be forwarded.
-    pub fn is_follower(&self) -> bool {
-        self.forwarder.is_needed()
+    /// Whether another node leads the shard, so that its requests have to be forwarded.
+    pub fn is_follower(&self, shard: u32) -> bool {
+        self.forwarder.is_needed(shard)
     }
 
     /// Sends a request to the leader.
-    pub async fn forward(&self, request: Request<Body>) -> Forwarded {
-        self.forwarder.forward(request.map(tonic::body::Body::new), None).await
+    pub async fn forward(&self, request: Request<Body>, shard: u32) -> Forwarded {
+        self.forwarder.forward(request.map(tonic::body::Body::new), shard, None).await
     }
 
     /// Reserves memory for a request body. `None` if none became free in time.

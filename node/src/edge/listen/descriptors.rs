@@ -2,9 +2,11 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+use super::slots::Slots;
+
 /// Descriptors that are not for clients: connections of peers and of health, files, maps and pipes.
 pub const RESERVED: u64 = (PEER_CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX) as u64 + 128;
-/// Most connections of peers. Each member has up to six.
+/// Most connections of peers without data shards. Each member has up to six.
 pub const PEER_CONNECTIONS_MAX: usize = 192;
 /// Most connections for health over HTTP. One that uses the HTTP API counts as a client's instead.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
@@ -13,6 +15,30 @@ const FEW: u64 = 4096;
 
 // A common bound is 1024, and clients need some of them.
 const _: () = assert!(RESERVED < 512);
+
+/// What each replica of a data shard adds: connections that it accepts, and all its descriptors.
+const PER_REPLICA: (usize, usize) = (12, 48);
+/// The same for each node of a cluster with data shards.
+const PER_NODE: (usize, usize) = (2, 4);
+
+/// Divides a node's descriptors between its clients and its replicas.
+pub(crate) struct Budget {
+    pub(crate) clients: Slots,
+    pub(crate) peers: Slots,
+    pub(crate) clients_max: usize,
+    /// Descriptors beyond [`RESERVED`] and those of the clients.
+    pub(crate) spare: usize,
+}
+
+impl Budget {
+    /// Makes room for this many replicas of data shards, and other nodes.
+    pub(crate) fn fit(&self, replicas: usize, nodes: usize) {
+        self.peers.resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
+        let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
+        // The figures are worst cases, so clients keep a quarter.
+        self.clients.resize(self.clients_max.saturating_sub(lacking).max(self.clients_max / 4));
+    }
+}
 
 /// Raises the bound on descriptors as far as the system lets, and returns it.
 pub fn raise() -> u64 {

@@ -6,7 +6,7 @@
 //! file descriptors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Context;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Slots(Arc<Shared>);
 struct Shared {
     /// Who connects there, for the log.
     whose: &'static str,
-    max: usize,
+    max: AtomicUsize,
     idle_max: Duration,
     table: Mutex<Table>,
 }
@@ -82,7 +82,16 @@ impl Slots {
     }
 
     fn with_idle_max(whose: &'static str, max: usize, idle_max: Duration) -> Self {
-        Self(Arc::new(Shared { whose, max: max.max(1), idle_max, table: Mutex::default() }))
+        Self(Arc::new(Shared { whose, max: max.max(1).into(), idle_max, table: Mutex::default() }))
+    }
+
+    /// Changes the number of slots. Connections above it stay open.
+    pub fn resize(&self, max: usize) {
+        self.0.max.store(max.max(1), Ordering::Relaxed);
+    }
+
+    fn max(&self) -> usize {
+        self.0.max.load(Ordering::Relaxed)
     }
 
     /// A slot for a new connection; `None` if all are taken by connections that are in use.
@@ -104,14 +113,14 @@ impl Slots {
 
     /// Whether fewer than this part of the slots are taken: 1 for all, 2 for half.
     pub fn is_below(&self, divisor: usize) -> bool {
-        self.0.table.lock().open.len() < self.0.max / divisor
+        self.0.table.lock().open.len() < self.max() / divisor
     }
 
     fn take_for(&self, ending: Arc<Ending>) -> Option<Arc<Slot>> {
         let now = Instant::now();
         let mut table = self.0.table.lock();
-        if table.open.len() >= self.0.max && !table.end_idle(now) {
-            table.refuse(self.0.whose, self.0.max, now);
+        if table.open.len() >= self.max() && !table.end_idle(now) {
+            table.refuse(self.0.whose, self.max(), now);
             return None;
         }
         table.last_id += 1;

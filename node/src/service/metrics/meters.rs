@@ -24,7 +24,6 @@ pub struct Meters {
     forwarded: AtomicU64,
     unroutable: AtomicU64,
     scheduled: AtomicU64,
-    schedules_late: AtomicU64,
     backup_ms: AtomicU64,
     backup_interval_s: AtomicU64,
     failed_backups: AtomicU64,
@@ -42,7 +41,6 @@ impl Default for Meters {
             forwarded: AtomicU64::default(),
             unroutable: AtomicU64::default(),
             scheduled: AtomicU64::default(),
-            schedules_late: AtomicU64::default(),
             backup_ms: AtomicU64::default(),
             backup_interval_s: AtomicU64::default(),
             failed_backups: AtomicU64::default(),
@@ -100,11 +98,6 @@ impl Meters {
         self.scheduled.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So many schedules are due and could not publish.
-    pub fn set_schedules_late(&self, count: usize) {
-        self.schedules_late.store(count as u64, Ordering::Relaxed);
-    }
-
     /// The latest scheduled backup was begun then, in milliseconds since 1970.
     pub fn set_backup(&self, time_ms: u64) {
         self.backup_ms.store(time_ms, Ordering::Relaxed);
@@ -129,9 +122,9 @@ impl Meters {
         (self.backup_ms.load(Ordering::Relaxed), self.failed_backups.load(Ordering::Relaxed))
     }
 
-    /// Messages that schedules published, and schedules that are late.
-    pub(super) fn schedules(&self) -> (u64, u64) {
-        (self.scheduled.load(Ordering::Relaxed), self.schedules_late.load(Ordering::Relaxed))
+    /// Messages that schedules published.
+    pub(super) fn schedules(&self) -> u64 {
+        self.scheduled.load(Ordering::Relaxed)
     }
 
     pub(super) fn messages(&self) -> u64 {

@@ -1,8 +1,13 @@
 //! Collects this node's metrics and, on the leader, those of the other members.
 
+use std::sync::atomic::Ordering;
+
+use quorate_terms::histogram::Histogram;
+
 use super::meters::US;
 use super::samples::{Samples, Value};
 use super::table::{self as m, Metric};
+use crate::cluster::planner::View;
 use crate::service::Service;
 use crate::shards::Shard;
 
@@ -10,7 +15,7 @@ impl Service {
     pub(super) fn figures_of_node(&self, samples: &mut Samples) {
         let (commit, versions) = self.0.gathered.build;
         samples.add(&m::BUILD, &[env!("CARGO_PKG_VERSION"), commit, &versions.range()], 1);
-        if let Ok((me, _)) = self.member() {
+        if let Ok(me) = self.me() {
             samples.add(&m::CLUSTER, &[&quorate_raft::hex(&me.cluster_id), &me.name], 1);
         }
         for (check, holds) in self.readiness() {
@@ -28,9 +33,10 @@ impl Service {
         samples.add(&m::UNROUTABLE, &[], meters.unroutable());
         samples.add(&m::FAILED_LOGINS, &[], meters.failed_logins());
         samples.add(&m::FORWARDED_CALLS, &[], meters.forwarded_calls());
-        let (scheduled, late) = meters.schedules();
-        samples.add(&m::SCHEDULED, &[], scheduled);
-        samples.add(&m::SCHEDULES_LATE, &[], late);
+        let all = self.all_served();
+        samples.add(&m::SCHEDULED, &[], meters.schedules());
+        let late = all.iter().map(|served| served.schedules.late.load(Ordering::Relaxed) as u64);
+        samples.add(&m::SCHEDULES_LATE, &[], late.sum());
         let (backup_ms, failed_backups) = meters.backups();
         samples.add(&m::BACKUP, &[], backup_ms / 1000);
         samples.add(&m::BACKUP_INTERVAL, &[], meters.backup_interval().as_secs());
@@ -41,15 +47,49 @@ impl Service {
         for (reason, count) in meters.refusals() {
             samples.add(&m::REFUSED, &[reason.name()], count);
         }
-        if let Some(shard) = self.0.shards.get(crate::shards::FIRST) {
+        let logs = || all.iter().map(|served| served.shard.replica.log().meters());
+        let synced = logs().map(|log| log.synced.spread(US)).reduce(Histogram::merged);
+        let grouped = logs().map(|log| log.grouped.spread(1.0)).reduce(Histogram::merged);
+        for (metric, spread) in [(&m::LOG_SYNC, synced), (&m::LOG_GROUP, grouped)] {
+            spread.into_iter().for_each(|spread| samples.push(metric, &[], Value::Histogram(spread)));
+        }
+        self.of_catalogue(samples);
+        for shard in all.iter().map(|served| &served.shard) {
             of_replica(shard, samples);
             if shard.leadership.borrow().mine {
                 let is_short = shard.replica.refusal().borrow().is_some();
                 let is_refusing = is_short || self.check_room(shard).is_err();
-                samples.add(&m::REFUSING, &[&crate::shards::FIRST.to_string()], is_refusing.into());
+                samples.add(&m::REFUSING, &[&shard.id().to_string()], is_refusing.into());
                 of_members(shard, samples);
             }
         }
+    }
+
+    fn of_catalogue(&self, samples: &mut Samples) {
+        let (directory, catalogue) = (&self.0.directory, self.0.directory.catalogue());
+        samples.add(
+            &m::CATALOGUE_AGE,
+            &[],
+            if catalogue.revision == 0 { 0 } else { directory.age().as_secs() },
+        );
+        let Some(view) = View::of_leader(directory, &catalogue.layout) else { return };
+        let (nodes, shards) = (&catalogue.layout.nodes, &catalogue.layout.shards);
+        let up = view.nodes.values().filter(|node| node.is_up).count();
+        let counts = [
+            (&m::NODES, "up", up),
+            (&m::NODES, "down", nodes.len() - up),
+            (&m::NODES, "leaving", nodes.iter().filter(|node| node.is_leaving).count()),
+            (&m::SHARDS, "active", shards.iter().filter(|it| it.is_active).count()),
+            (&m::SHARDS, "forming", shards.iter().filter(|it| !it.is_active).count()),
+            (&m::SHARDS, "moving", shards.iter().filter(|it| it.is_moving()).count()),
+            (
+                &m::SHARDS,
+                "leaderless",
+                shards.iter().filter(|it| it.has_served() && view.leader(it.id).is_none()).count(),
+            ),
+            (&m::SHARDS, "lagging", directory.lagging_shards().len()),
+        ];
+        counts.into_iter().for_each(|(metric, state, count)| samples.add(metric, &[state], count as u64));
     }
 }
 
@@ -80,9 +120,7 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
     ];
     let id = status.shard.to_string();
     figures.into_iter().for_each(|(metric, value)| samples.add(metric, &[&id], value));
-    let (of_log, of_replica) = (log.meters(), shard.replica.meters());
-    samples.push(&m::LOG_SYNC, &[], Value::Histogram(of_log.synced.spread(US)));
-    samples.push(&m::LOG_GROUP, &[], Value::Histogram(of_log.grouped.spread(1.0)));
+    let of_replica = shard.replica.meters();
     samples.push(&m::APPLY, &[&id], Value::Histogram(of_replica.applied.spread(US)));
     samples.push(&m::ENTRY, &[&id], Value::Histogram(of_replica.entries.spread(1.0)));
     let (sent, installed) = of_replica.snapshots();
@@ -91,7 +129,7 @@ fn of_replica(shard: &Shard, samples: &mut Samples) {
 }
 
 fn of_members(shard: &Shard, samples: &mut Samples) {
-    let (id, membership) = (crate::shards::FIRST.to_string(), shard.replica.membership());
+    let (id, membership) = (shard.id().to_string(), shard.replica.membership());
     let learners = membership.learners().count();
     samples.add(&m::MEMBERS, &[&id, "voter"], (membership.members.len() - learners) as u64);
     samples.add(&m::MEMBERS, &[&id, "learner"], learners as u64);

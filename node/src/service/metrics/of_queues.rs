@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_machine::command::QueueSettings;
+use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::read::{self, NamespaceInfo, ReadError, Stat};
 use tokio::time::Instant;
 
@@ -11,8 +12,8 @@ use super::samples::Samples;
 use super::table::{self as m, Metric};
 use crate::service::access::credentials::Credentials;
 use crate::service::error::{AdmitError, QueryError};
-use crate::service::{Context, Service};
-use crate::shards::{FIRST, Shard};
+use crate::service::{Context, Service, Target};
+use crate::shards::Shard;
 
 /// Whoever asks again within this gets the same figures: asking often costs the leader no more.
 const GOOD_FOR: Duration = Duration::from_secs(1);
@@ -50,17 +51,26 @@ impl Service {
         credentials: &Credentials,
         samples: &mut Samples,
     ) -> Result<(), AdmitError> {
-        let leads = self.0.shards.get(FIRST).is_some_and(|shard| shard.leadership.borrow().mine);
-        if !leads {
-            return Ok(());
-        }
-        let context = self.admit(credentials, String::new()).await?;
+        let led: Vec<_> = self.all_served().into_iter().filter(|served| served.shard.leads()).collect();
+        let Some(first) = led.first() else { return Ok(()) };
+        let context = self.admit_for(credentials, Target::Shard(first.shard.id())).await?;
         let mut last = self.0.gathered.last.lock().await;
         let known = last.take().filter(|(at, who, _)| at.elapsed() < GOOD_FOR && who == context.principal());
         let known = match known {
             Some(known) => known,
             None => {
-                let found = self.gather_queues(&context).await.map_err(unanswered)?;
+                // A shard that does not answer must not hide the others.
+                let contexts = led
+                    .into_iter()
+                    .map(|it| Context::new(context.principal().clone(), String::new(), Some(it)));
+                let gather = async |context| self.gather_queues(&context).await;
+                let mut found = Samples::default();
+                for gathered in futures::future::join_all(contexts.map(gather)).await {
+                    match gathered {
+                        Ok(samples) => found.extend(&samples),
+                        Err(e) => tracing::debug!("failed to collect queue metrics: {e:?}"),
+                    }
+                }
                 (Instant::now(), context.principal().clone(), found)
             }
         };
@@ -72,7 +82,7 @@ impl Service {
     async fn gather_queues(&self, context: &Context) -> Result<Samples, QueryError> {
         let (mut found, mut after) = (Found::default(), String::new());
         loop {
-            let (namespaces, more) = self.namespaces(context, &after, 0).await?;
+            let (namespaces, more) = self.stored_namespaces(context, &after, PAGE_MAX as usize).await?;
             for namespace in &namespaces {
                 // One that was deleted since has no queues.
                 let _ = self.stand(&context.in_namespace(&namespace.name), &mut found).await;
@@ -86,7 +96,7 @@ impl Service {
             }
         }
         found.keep_longest(self.0.gathered.subscriptions_max);
-        Ok(found.tell())
+        Ok(found.tell(&context.shard().to_string()))
     }
 
     /// Looks at the queues of a namespace.
@@ -128,7 +138,7 @@ impl Found {
         }
     }
 
-    fn tell(&self) -> Samples {
+    fn tell(&self, shard: &str) -> Samples {
         let mut samples = Samples::default();
         let of_all = [
             (&m::QUEUES, self.queues),
@@ -138,8 +148,7 @@ impl Found {
             (&m::OTHER_LENGTH, self.others.length),
             (&m::OTHER_PARKED, self.others.parked),
         ];
-        let shard = FIRST.to_string();
-        of_all.into_iter().for_each(|(metric, value)| samples.add(metric, &[&shard], value));
+        of_all.into_iter().for_each(|(metric, value)| samples.add(metric, &[shard], value));
         for one in &self.namespaces {
             let resources = [
                 ("keys", one.keys, one.quotas.keys_max()),
@@ -150,8 +159,8 @@ impl Found {
             for (resource, used, limit) in
                 resources.into_iter().filter(|(_, used, limit)| used.min(limit) > &0)
             {
-                samples.add(&m::NAMESPACE_USED, &[&shard, &one.name, resource], used);
-                samples.add(&m::NAMESPACE_LIMIT, &[&shard, &one.name, resource], limit);
+                samples.add(&m::NAMESPACE_USED, &[shard, &one.name, resource], used);
+                samples.add(&m::NAMESPACE_LIMIT, &[shard, &one.name, resource], limit);
             }
         }
         self.longest.iter().for_each(|standing| standing.tell(&mut samples));
@@ -177,14 +186,6 @@ fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Sta
     // Without the bound of a read: an alert on the age must also fire while no entry gets through.
     let unstamped_ms = shard.time.now_ms().saturating_sub(read::now_ms(&state)?);
     Ok(subscriptions.map(|sub| (sub.name, sub.stat.older_by(unstamped_ms))).collect())
-}
-
-fn unanswered(e: QueryError) -> AdmitError {
-    match e {
-        QueryError::Unavailable(why) => why.into(),
-        QueryError::Overload(which) => which.into(),
-        e => AdmitError::Internal(format!("{e:?}")),
-    }
 }
 
 impl Standing {

@@ -11,6 +11,7 @@ use quorate_machine::read::{self, QueueSummary, ReadError};
 
 use super::access::Need;
 use super::error::QueryError;
+use super::served::Served;
 use super::summaries::walk;
 use super::{Context, Service};
 use crate::shards::Shard;
@@ -40,15 +41,10 @@ impl CurrentRates {
 }
 
 impl Service {
-    /// Samples whenever this node leads, until it stops.
-    pub fn keep_rates(&self, shard: Shard) {
-        let service = self.clone();
-        self.0.streams.spawn(self.0.stopping.clone().run_until_cancelled_owned(keep(service, shard)));
-    }
-
     /// For queues that the caller has already been permitted to see.
     pub fn current_rates(&self, context: &Context) -> CurrentRates {
-        CurrentRates { namespace: context.namespace().into(), sample: self.0.rates.0.lock().latest() }
+        let sample = context.served().map(|served| served.rates.0.lock().latest()).unwrap_or_default();
+        CurrentRates { namespace: context.namespace().into(), sample }
     }
 
     /// The history of one subscription, or the sum over all that the caller may see. Oldest first.
@@ -70,24 +66,25 @@ impl Service {
                 && source.is_none_or(|source| source == (&name.queue, &name.subscription))
                 && context.permit(Need::Any(&name.queue)).is_ok()
         };
-        let steps = self.0.rates.0.lock().steps(span);
+        let steps = context.served()?.rates.0.lock().steps(span);
         Ok(steps.iter().map(|step| step.point(is_wanted)).collect())
     }
 }
 
-async fn keep(service: Service, shard: Shard) {
-    let mut leadership = shard.leadership.clone();
+/// Samples whenever this node leads the shard.
+pub(super) async fn keep(served: Arc<Served>) {
+    let (shard, mut leadership) = (&served.shard, served.shard.leadership.clone());
     while leadership.wait_for(|now| now.mine).await.is_ok() {
         tokio::select! {
             biased;
             _ = shard.lost_leadership() => {}
-            () = sample_forever(&service, &shard) => {}
+            () = sample_forever(&served.rates, shard) => {}
         }
-        *service.0.rates.0.lock() = History::default();
+        *served.rates.0.lock() = History::default();
     }
 }
 
-async fn sample_forever(service: &Service, shard: &Shard) {
+async fn sample_forever(rates: &Shared, shard: &Shard) {
     let (mut counters, mut read_at) = (Vec::new(), None);
     loop {
         let applied = shard.state().applied().last.map(|id| id.index);
@@ -100,7 +97,7 @@ async fn sample_forever(service: &Service, shard: &Shard) {
         }
         // Before the leader knows the replicated time, a sample would have a wrong one.
         if let Some(now_ms) = shard.time.known_ms() {
-            service.0.rates.0.lock().add(now_ms, &counters);
+            rates.0.lock().add(now_ms, &counters);
         }
         tokio::time::sleep(INTERVAL * (1 + counters.len() / SUBSCRIPTIONS_PER_INTERVAL) as u32).await;
     }

@@ -30,6 +30,7 @@ use super::transactions::Transaction;
 use super::{Context, Service};
 use crate::shards::Shard;
 pub(super) use access::permit_key;
+pub(super) use publish::keep;
 use row::{Row, check_message, write};
 use timetable::Timetable;
 
@@ -71,6 +72,8 @@ pub(super) struct Shared {
     changed: Notify,
     /// Of the task's last round.
     failures: Mutex<Failures>,
+    /// How many schedules are due and could not publish.
+    pub(super) late: std::sync::atomic::AtomicUsize,
 }
 
 impl Service {
@@ -203,8 +206,9 @@ impl Service {
     /// A stored schedule with the reason why it cannot publish, if there is one.
     fn shown(&self, shard: &Shard, context: &Context, name: &str, row: Row) -> Result<Schedule, ReadError> {
         let problem = access::publisher(&shard.state().read(), context.namespace(), &row)?.err();
-        let failure =
-            self.0.schedules.failures.lock().get(&(context.namespace().into(), name.into())).cloned();
+        let failure = context.served().ok().and_then(|served| {
+            served.schedules.failures.lock().get(&(context.namespace().into(), name.into())).cloned()
+        });
         let failure = failure.filter(|(due_ms, _)| *due_ms == row.next_ms).map(|(_, why)| why);
         let paused = row.paused.then(|| "it is paused".to_owned());
         let (name, problem) = (name.to_owned(), problem.or(failure).or(paused).unwrap_or_default());
@@ -233,7 +237,7 @@ impl Service {
     /// Refused if the schedule is another by now.
     async fn write_schedule(&self, context: &Context, change: Transaction) -> Result<(), CommandError> {
         self.commit(&context.vouched(has_owners(self.shard(context)?)), change).await?;
-        self.0.schedules.changed.notify_one();
+        context.served()?.schedules.changed.notify_one();
         Ok(())
     }
 }

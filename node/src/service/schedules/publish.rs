@@ -1,5 +1,7 @@
 //! The leader's task that publishes the messages of due schedules.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use super::{Failures, access};
 use crate::service::access::Principal;
 use crate::service::describe::Describe as _;
 use crate::service::error::CommandError;
+use crate::service::served::Served;
 use crate::service::{Context, Service};
 use crate::shards::Shard;
 
@@ -37,26 +40,16 @@ struct Due {
     row: Row,
 }
 
-impl Service {
-    /// Publishes what is due for as long as the service runs and its node leads.
-    pub fn keep_schedules(&self, shard: Shard) {
-        let service = self.clone();
-        self.0.streams.spawn(async move {
-            let stopping = service.0.stopping.clone();
-            stopping.run_until_cancelled(keep(service, shard)).await;
-        });
-    }
-}
-
-async fn keep(service: Service, shard: Shard) {
-    let mut leadership = shard.leadership.clone();
-    let meters = &service.0.meters;
+/// Publishes what is due whenever this node leads the shard.
+pub(in crate::service) async fn keep(service: Service, served: Arc<Served>) {
+    let (shard, mut leadership) = (&served.shard, served.shard.leadership.clone());
+    let set_late = |count| served.schedules.late.store(count, Ordering::Relaxed);
     while leadership.wait_for(|now| now.mine).await.is_ok() {
-        let mut round = all(&service, &shard).await;
+        let mut round = all(&service, &served).await;
         if let Ok(round) = &mut round {
-            *service.0.schedules.failures.lock() = std::mem::take(&mut round.failures);
+            *served.schedules.failures.lock() = std::mem::take(&mut round.failures);
         }
-        meters.set_schedules_late(round.as_ref().map_or(0, |round| round.failed));
+        set_late(round.as_ref().map_or(0, |round| round.failed));
         let next_ms = match round {
             Ok(Round { due: 0, next_ms, .. }) => next_ms,
             Ok(Round { failed: 0, .. }) => continue,
@@ -72,9 +65,9 @@ async fn keep(service: Service, shard: Shard) {
         };
         tokio::select! {
             biased;
-            _ = leadership.changed() => meters.set_schedules_late(0),
-            () = service.0.schedules.changed.notified() => {}
-            () = passed(&shard, next_ms) => {}
+            _ = leadership.changed() => set_late(0),
+            () = served.schedules.changed.notified() => {}
+            () = passed(shard, next_ms) => {}
         }
     }
 }
@@ -103,12 +96,13 @@ struct Round {
 }
 
 /// Publishes what is due. There is never more than a page of schedules in memory.
-async fn all(service: &Service, shard: &Shard) -> Result<Round, ReadError> {
+async fn all(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
+    let shard = &served.shard;
     let (mut round, mut after) = (Round::default(), String::new());
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, PAGE_MAX)?;
         for namespace in &namespaces {
-            all_of(&namespace.name, service, shard, &mut round).await?;
+            all_of(&namespace.name, service, served, &mut round).await?;
         }
         match namespaces.last() {
             Some(last) if more => after.clone_from(&last.name),
@@ -120,9 +114,10 @@ async fn all(service: &Service, shard: &Shard) -> Result<Round, ReadError> {
 async fn all_of(
     namespace: &str,
     service: &Service,
-    shard: &Shard,
+    served: &Arc<Served>,
     round: &mut Round,
 ) -> Result<(), ReadError> {
+    let shard = &served.shard;
     let mut after = String::new();
     loop {
         let (page, more) =
@@ -139,7 +134,7 @@ async fn all_of(
                     let name = key.strip_prefix(SCHEDULE_PREFIX).unwrap_or_default().to_owned();
                     let due = Due { namespace: namespace.to_owned(), name, version, row };
                     round.due += 1;
-                    round.failed += usize::from(!publish(service, shard, due, &mut round.failures).await);
+                    round.failed += usize::from(!publish(service, served, due, &mut round.failures).await);
                 }
                 at => round.next_ms = Some(round.next_ms.map_or(at, |next| next.min(at))),
             }
@@ -152,7 +147,8 @@ async fn all_of(
 }
 
 /// Publishes the message of a schedule and writes its next time. False if it is to be tried again.
-async fn publish(service: &Service, shard: &Shard, due: Due, failures: &mut Failures) -> bool {
+async fn publish(service: &Service, served: &Arc<Served>, due: Due, failures: &mut Failures) -> bool {
+    let shard = &served.shard;
     let Due { namespace, name, version, row } = due;
     let now_ms = shard.time.now_ms();
     // It was read when the schedule was put. A version with other rules may not know its time zone.
@@ -176,11 +172,11 @@ async fn publish(service: &Service, shard: &Shard, due: Due, failures: &mut Fail
     if buggify("node/publish/late") {
         tokio::time::sleep(2 * PAUSE).await; // the schedule may be another, and another node may lead
     }
-    let why = match (publisher, service.admit_node(namespace.clone())) {
-        (Err(why), _) => why,
-        (_, Err(_)) => return false,
-        (Ok(publisher), Ok(node)) => {
-            let context = Context::new(publisher, namespace.clone(), node.shard()).vouched(false);
+    let why = match publisher {
+        Err(why) => why,
+        Ok(_) if service.is_stopping() => return false,
+        Ok(publisher) => {
+            let context = Context::new(publisher, namespace.clone(), Some(served.clone())).vouched(false);
             match service.commit(&context, change).await {
                 Ok(_) => {
                     due_ms.inspect(|_| service.0.meters.scheduled());
@@ -196,7 +192,7 @@ async fn publish(service: &Service, shard: &Shard, due: Due, failures: &mut Fail
     };
     let key = (namespace, name);
     if failures.len() < FAILURES_MAX {
-        if service.0.schedules.failures.lock().get(&key).is_none_or(|(due_ms, _)| *due_ms != row.next_ms) {
+        if served.schedules.failures.lock().get(&key).is_none_or(|(due_ms, _)| *due_ms != row.next_ms) {
             tracing::warn!(
                 namespace = key.0,
                 schedule = key.1,

@@ -120,6 +120,10 @@ impl Packer {
     /// command was applied; from then on, only an operator raises the version.
     fn first_version(&self) -> Option<u32> {
         read::now_ms(&self.replica.state().read()).ok().filter(|now_ms| *now_ms == 0)?;
+        if self.replica.me().shard != super::FIRST {
+            // The first version with data shards. The catalogue says how far to raise it.
+            return Some(quorate_machine::versions::OUTBOXES);
+        }
         self.replica.membership().members.iter().map(|member| member.peer.versions.highest()).min()
     }
 

@@ -8,6 +8,9 @@
 //! end (3)        xxh3-128 of all bytes before this frame
 //! ```
 //!
+//! A cluster with data shards writes one such section for each. That of shard 0 comes last, and ends the
+//! backup.
+//!
 //! Two checksums protect a backup. The final one covers the bytes. The digest in the header covers the rows;
 //! the state machine maintains it entry by entry, so it also detects rows that the disk lost before the
 //! backup.
@@ -21,5 +24,5 @@ mod write;
 mod tests;
 
 pub use head::Head;
-pub use read::{Reader, Summary};
+pub use read::{Piece, Reader, Summary};
 pub use write::Backup;

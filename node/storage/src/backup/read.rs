@@ -13,15 +13,28 @@ use crate::state::chunk;
 const PACKED: [(&[u8], &str); 4] =
     [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
 
-/// A backup that was found whole.
+/// A backup, or one shard's section of it, that was found whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// What it is of.
+    /// What it is of. For a whole backup, that is shard 0.
     pub head: Head,
     /// How many rows it has.
     pub rows: u64,
     /// Its length in bytes.
     pub bytes: u64,
+    /// How many shards it has.
+    pub shards: u32,
+}
+
+/// What some bytes of a backup complete.
+#[derive(Debug)]
+pub enum Piece {
+    /// A shard's section begins.
+    Head(Head),
+    /// Rows of that shard.
+    Chunk(Bytes),
+    /// The section ends, and was verified.
+    End(Summary),
 }
 
 /// See the module. It holds one frame at most. Nothing that it gives out counts before [`Reader::finish`].
@@ -30,11 +43,18 @@ pub struct Reader {
     pending: BytesMut,
     /// Bytes before the pending ones.
     offset: u64,
+    section: Section,
+    /// The sections so far, with the head of the last.
+    whole: Option<Summary>,
+}
+
+#[derive(Default)]
+struct Section {
+    bytes: u64,
     hash: XxHash3_128,
     head: Option<Head>,
     rows: u64,
     recount: Recount,
-    ended: bool,
 }
 
 impl Reader {
@@ -43,55 +63,77 @@ impl Reader {
     /// # Errors
     /// [`Error::BadBackup`], [`Error::NewerFormat`]. The reader is of no use then.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, Error> {
+        let chunk = |piece| if let Piece::Chunk(chunk) = piece { Some(chunk) } else { None };
+        Ok(self.pieces(bytes)?.into_iter().filter_map(chunk).collect())
+    }
+
+    /// The same, with the beginnings and ends of sections.
+    ///
+    /// # Errors
+    /// As [`Reader::push`].
+    pub fn pieces(&mut self, bytes: &[u8]) -> Result<Vec<Piece>, Error> {
         self.pending.extend_from_slice(bytes);
-        let mut chunks = Vec::new();
+        let mut pieces = Vec::new();
         while let Some(whole) = self.frame()? {
-            let payload = whole.slice(HEADER_BYTES..);
-            match (whole[0], &self.head) {
-                (frame::HEAD, None) => self.head = Some(Head::decode(&payload)?),
-                (frame::CHUNK, Some(_)) => {
-                    self.count(&payload)?;
-                    chunks.push(payload);
-                }
-                (frame::END, Some(_)) if payload[..] == self.hash.finish_128().to_le_bytes() => {
-                    self.ended = true
+            let (payload, sum) = (whole.slice(HEADER_BYTES..), self.section.hash.finish_128().to_le_bytes());
+            let piece = match (whole[0], self.section.head.clone()) {
+                (frame::HEAD, None) => Piece::Head(self.section.head.insert(Head::decode(&payload)?).clone()),
+                (frame::CHUNK, Some(_)) => self.count(&payload).map(|()| Piece::Chunk(payload))?,
+                (frame::END, Some(head)) if payload[..] == sum => {
+                    self.pass(&whole);
+                    pieces.push(Piece::End(self.end_section(head)?));
+                    continue;
                 }
                 (frame::END, Some(_)) => {
                     return Err(Error::bad_backup("its final checksum does not match"));
                 }
                 _ => return Err(self.damaged()),
-            }
+            };
             self.pass(&whole);
+            pieces.push(piece);
         }
-        Ok(chunks)
+        Ok(pieces)
     }
 
-    /// What it is of, as soon as that has arrived.
+    /// What the current section is of, or else the last one.
     pub fn head(&self) -> Option<&Head> {
-        self.head.as_ref()
+        self.section.head.as_ref().or_else(|| self.whole.as_ref().map(|whole| &whole.head))
     }
 
     /// There are no more bytes.
     ///
     /// # Errors
-    /// [`Error::BadBackup`] if it was cut short, or its rows are not those of its digest.
+    /// [`Error::BadBackup`] if it was cut short.
     pub fn finish(self) -> Result<Summary, Error> {
         let bytes = self.offset + self.pending.len() as u64;
-        let Some(head) = self.head.filter(|_| self.ended) else {
-            return Err(Error::bad_backup(format!("it is truncated after {bytes} bytes")));
-        };
-        if head.digest != self.recount.digest() {
+        let whole = self.whole.filter(|whole| whole.head.shard == 0);
+        whole.ok_or_else(|| Error::bad_backup(format!("it is truncated after {bytes} bytes")))
+    }
+
+    fn end_section(&mut self, head: Head) -> Result<Summary, Error> {
+        let Section { bytes, rows, recount, .. } = std::mem::take(&mut self.section);
+        if head.digest != recount.digest() {
             return Err(Error::bad_backup(
                 "its records do not match their checksum: the source node's state is corrupt",
             ));
         }
-        Ok(Summary { head, rows: self.rows, bytes })
+        let (before, shards) = self.whole.as_ref().map_or((0, 0), |whole| (whole.rows, whole.shards));
+        let section = Summary { head, rows, bytes, shards: 1 };
+        self.whole =
+            Some(Summary { rows: before + rows, bytes: self.offset, shards: shards + 1, ..section.clone() });
+        Ok(section)
     }
 
     /// The next frame, if all of it is there.
     fn frame(&mut self) -> Result<Option<Bytes>, Error> {
-        if self.offset == 0 {
+        if self.whole.as_ref().is_some_and(|whole| whole.head.shard == 0) && !self.pending.is_empty() {
+            return Err(Error::bad_backup("it has trailing data"));
+        }
+        if self.section.bytes == 0 {
             if self.pending.iter().zip(MAGIC).any(|(found, wanted)| found != wanted) {
+                if self.offset > 0 {
+                    return Err(self.damaged());
+                }
                 let packed = PACKED.iter().find(|(magic, _)| self.pending.starts_with(magic));
                 return Err(packed.map_or_else(
                     || Error::bad_backup("it is not a Quorate backup"),
@@ -104,9 +146,6 @@ impl Reader {
             self.pending.advance(MAGIC.len());
             self.pass(MAGIC);
         }
-        if self.ended && !self.pending.is_empty() {
-            return Err(Error::bad_backup("it has trailing data"));
-        }
         let Some(mut length) = self.pending.get(1..HEADER_BYTES) else { return Ok(None) };
         let length = HEADER_BYTES + length.get_u32_le() as usize;
         if length > frame::BYTES_MAX {
@@ -117,15 +156,16 @@ impl Reader {
 
     fn count(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let rows = chunk::rows(0, chunk, |key, value| {
-            self.recount.add(key, value);
+            self.section.recount.add(key, value);
             Ok(())
         });
-        self.rows += u64::from(rows.map_err(|_| self.damaged())?);
+        self.section.rows += u64::from(rows.map_err(|_| self.damaged())?);
         Ok(())
     }
 
     fn pass(&mut self, bytes: &[u8]) {
-        self.hash.write(bytes);
+        self.section.hash.write(bytes);
+        self.section.bytes += bytes.len() as u64;
         self.offset += bytes.len() as u64;
     }
 

@@ -19,6 +19,16 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc SetOptions", &[]), // in `drills/jobs.rs`, like the next two
     ("rpc MessageStatus", &[]),
     ("Op::SetSubOptions", &[]),
+    ("rpc Locate", &[]),       // the client learns shards from errors
+    ("rpc RefoundShard", &[]), // loses what was acknowledged: in `tests/blackbox/shards/`
+    ("rpc Shards", &[]),       // in `drills/shards/`, like the next seven
+    ("rpc MoveShard", &[]),
+    ("rpc SetBalancing", &[]),
+    ("rpc SetLeaving", &[]),
+    ("Op::PutLayout", &[]),
+    ("Op::PlaceNamespace", &[]),
+    ("Op::ClosePlacement", &[]),
+    ("Op::SyncCatalogue", &[]),
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

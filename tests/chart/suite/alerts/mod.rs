@@ -1,8 +1,8 @@
 //! Tests that every alert fires and resolves, with a real Prometheus scraping real nodes.
 //!
-//! Three clusters run concurrently: `members`, `disk_space` and `queues`. `rules` shortens all durations by
-//! one factor. An alert that is never triggered fails the test. `promql.rs` uses synthetic series to check
-//! when alerts must not fire.
+//! Four clusters run concurrently: `members`, `disk_space`, `queues` and `shards`. `rules` shortens all
+//! durations by one factor. An alert that is never triggered fails the test. `promql.rs` uses synthetic series
+//! to check when alerts must not fire.
 
 mod cluster;
 mod disk_space;
@@ -11,6 +11,7 @@ mod members;
 mod prometheus;
 mod queues;
 mod rules;
+mod shards;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -61,18 +62,21 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     let members = members::prepare(dir, &program);
     let room = disk_space::prepare(dir, &program);
     let queues = queues::prepare(dir, &program).await;
+    let shards = shards::prepare(dir, &program);
     let jobs = [
         (members::JOB, &members, json!({})),
         (disk_space::JOB, &room, json!({})),
         (queues::JOB, &queues, queues::settings(dir)),
+        (shards::JOB, &shards, json!({})),
     ];
     let prometheus = Prometheus::start(dir, &jobs);
     tokio::join!(
         Box::pin(members::run(&prometheus, &members, &other)),
         Box::pin(disk_space::run(&prometheus, &room, dir)),
         Box::pin(queues::run(&prometheus, &queues, dir)),
+        Box::pin(shards::run(&prometheus, &shards)),
     );
-    for cluster in [&members, &room] {
+    for cluster in [&members, &room, &shards] {
         cluster.each_series_comes_once().await;
     }
     prometheus.finish();

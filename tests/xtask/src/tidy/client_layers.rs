@@ -3,7 +3,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 45] = [
+const LAYERS: [&str; 46] = [
     "random",
     "error",
     "json",
@@ -19,6 +19,7 @@ const LAYERS: [&str; 45] = [
     "tls",
     "status",
     "router",
+    "routes",
     "calls",
     "select",
     "settings",

@@ -14,6 +14,19 @@ pub(crate) fn namespaces() -> Key {
     Key::table(Table::Meta).u8(6)
 }
 
+/// How far the catalogue is.
+pub(crate) fn catalogue() -> Key {
+    Key::table(Table::Meta).u8(8)
+}
+
+pub(crate) fn layout() -> Key {
+    Key::table(Table::Meta).u8(9)
+}
+
+pub(crate) fn placement(name: Name<'_>) -> Key {
+    Key::table(Table::Placement).raw(name.as_str().as_bytes())
+}
+
 pub(crate) fn user(name: UserName<'_>) -> Key {
     Key::table(Table::User).raw(name.as_str().as_bytes())
 }

@@ -1,0 +1,135 @@
+//! Response types for the cluster's nodes and shards.
+
+use quorate_proto::v1;
+
+/// Where the cluster's replicas and leaders are, as seen by one node.
+///
+/// ```no_run
+/// # use quorate_client::{Client, Error};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// for shard in client.cluster().layout().await?.shards {
+///     println!("shard {} is on {}", shard.id, shard.nodes.join(", "));
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Layout {
+    /// All nodes, sorted by name.
+    pub nodes: Vec<NodeInfo>,
+    /// All shards, starting with shard 0.
+    pub shards: Vec<ShardInfo>,
+    /// Whether balancing is paused.
+    pub paused: bool,
+    /// The moves that would follow those under way, in order.
+    pub planned: Vec<PlannedMove>,
+}
+
+/// A node in a [`Layout`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeInfo {
+    /// Node name.
+    pub name: String,
+    /// Address of the client API, as `host:port`.
+    pub client_addr: String,
+    /// Its failure domain, if it has one.
+    pub zone: Option<String>,
+    /// Whether it has no replica of shard 0.
+    pub data_node: bool,
+    /// Whether its replicas are being moved away.
+    pub leaving: bool,
+    /// Whether it responded.
+    pub reachable: bool,
+}
+
+/// A shard in a [`Layout`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardInfo {
+    /// Shard id.
+    pub id: u32,
+    /// False while it forms.
+    pub active: bool,
+    /// The nodes that are to hold a replica.
+    pub nodes: Vec<String>,
+    /// The node that leads it, if a reachable one does.
+    pub leader: Option<String>,
+    /// Its namespaces in which the user has a permission. Empty for shard 0.
+    pub namespaces: Vec<String>,
+    /// The node that loses its replica in the move under way.
+    pub from: Option<String>,
+    /// The node that gains one.
+    pub to: Option<String>,
+    /// Log entries that the new replica still lacks.
+    pub lag_entries: u64,
+    /// Size of the leader's state file.
+    pub state_bytes: u64,
+    /// How many more voters can fail; negative if the shard has no quorum.
+    pub tolerance: i32,
+}
+
+/// A step of balancing in a [`Layout`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PlannedMove {
+    /// Shard id.
+    pub shard: u32,
+    /// The node that loses the replica or the leadership; `None` if the shard grows.
+    pub from: Option<String>,
+    /// The node that gains it; `None` if the shard shrinks.
+    pub to: Option<String>,
+    /// Whether only the leadership moves.
+    pub leadership: bool,
+}
+
+impl ShardInfo {
+    /// Whether a move is under way.
+    pub fn is_moving(&self) -> bool {
+        self.from.is_some() || self.to.is_some()
+    }
+
+    /// Whether the node holds a replica, or is to.
+    pub fn uses(&self, node: &str) -> bool {
+        self.nodes.iter().chain(&self.from).any(|name| name == node)
+    }
+}
+
+impl Layout {
+    pub(crate) fn from_wire(wire: v1::ShardsResponse) -> Self {
+        let some = |name: String| Some(name).filter(|name| !name.is_empty());
+        let node = |v1::NodeInfo { name, client_addr, zone, data_node, leaving, reachable }| NodeInfo {
+            name,
+            client_addr,
+            zone: some(zone),
+            data_node,
+            leaving,
+            reachable,
+        };
+        let shard = |it: v1::ShardInfo| ShardInfo {
+            id: it.id,
+            active: it.active,
+            nodes: it.nodes,
+            leader: some(it.leader),
+            namespaces: it.namespaces,
+            from: some(it.from),
+            to: some(it.to),
+            lag_entries: it.lag_entries,
+            state_bytes: it.state_bytes,
+            tolerance: it.tolerance,
+        };
+        let step = |v1::PlannedMove { shard, from, to, leadership }| PlannedMove {
+            shard,
+            from: some(from),
+            to: some(to),
+            leadership,
+        };
+        Self {
+            nodes: wire.nodes.into_iter().map(node).collect(),
+            shards: wire.shards.into_iter().map(shard).collect(),
+            paused: wire.paused,
+            planned: wire.planned.into_iter().map(step).collect(),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Sends each call to its shard. Every shard has a [`ShardRouter`] with connections of its own, so a stalled
+//! shard delays no other.
+//!
+//! A namespace is assumed to be in shard 0 until a node answers `WRONG_SHARD`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::backoff::Backoff;
+use crate::connect::{Address, Channel};
+use crate::credentials::Credentials;
+use crate::error::{Error, Reason};
+use crate::random::Random;
+use crate::router::{ATTEMPT_FIRST, Failed, Leader, Led, Link, ShardRouter};
+
+/// What calls are for.
+#[derive(Clone)]
+pub(crate) enum Target {
+    Namespace(Arc<str>),
+    Shard(u32),
+}
+
+/// Routes calls for one target. All routers of a [`crate::Client`] share what they have learned.
+pub(crate) struct Router {
+    shared: Arc<Shared>,
+    target: Target,
+}
+
+struct Shared {
+    first: Arc<ShardRouter>,
+    others: Mutex<BTreeMap<u32, Arc<ShardRouter>>>,
+    /// The namespaces that are known to be in other shards.
+    homes: Mutex<BTreeMap<Arc<str>, u32>>,
+}
+
+impl Router {
+    pub(crate) fn new(first: ShardRouter, target: Target) -> Self {
+        let shared = Shared { first: Arc::new(first), others: Mutex::default(), homes: Mutex::default() };
+        Self { shared: Arc::new(shared), target }
+    }
+
+    /// A router of the same client for another target.
+    pub(crate) fn to(&self, target: Target) -> Self {
+        Self { shared: self.shared.clone(), target }
+    }
+
+    /// A router to the same cluster with other credentials.
+    pub(crate) fn with_credentials(&self, credentials: Credentials) -> Self {
+        Self::new(self.shared.first.sibling(0, credentials), self.target.clone())
+    }
+
+    pub(crate) fn credentials(&self) -> &Credentials {
+        self.shared.first.credentials()
+    }
+
+    pub(crate) fn random(&self) -> &dyn Random {
+        self.shared.first.random()
+    }
+
+    /// Makes a call at the leader, until it succeeds, fails for certain, or `deadline` passes.
+    pub(crate) async fn call<T, F, Fut>(&self, deadline: Instant, attempt: F) -> Result<Led<T>, Failed>
+    where
+        F: Fn(Channel) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        self.call_linked(deadline, ATTEMPT_FIRST, |channel, _| attempt(channel)).await
+    }
+
+    /// [`Router::call`] for attempts that keep a stream open on their channel, or whose first needs another
+    /// `patience`.
+    pub(crate) async fn call_linked<T, F, Fut>(
+        &self,
+        deadline: Instant,
+        patience: Duration,
+        attempt: F,
+    ) -> Result<Led<T>, Failed>
+    where
+        F: Fn(Channel, Link) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        let (mut backoff, mut maybe_applied) = (None, false);
+        loop {
+            let failed = match self.current().call(deadline, patience, &attempt).await {
+                Ok(led) => return Ok(led),
+                Err(failed) => failed,
+            };
+            maybe_applied |= failed.maybe_applied;
+            if !self.learn(&failed.error) {
+                return Err(Failed { maybe_applied, ..failed });
+            }
+            // Nodes disagree while a change of the catalogue spreads.
+            match &mut backoff {
+                None => backoff = Some(Backoff::new()),
+                Some(backoff) => {
+                    tokio::time::sleep_until(deadline.min(Instant::now() + backoff.wait(self.random()))).await
+                }
+            }
+        }
+    }
+
+    /// See [`ShardRouter::call_any`].
+    pub(crate) async fn call_any<T, F, Fut>(
+        &self,
+        only: Option<Address>,
+        deadline: Instant,
+        attempt: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(Channel) -> Fut,
+        Fut: Future<Output = Result<T, Status>>,
+    {
+        self.current().call_any(only, deadline, attempt).await
+    }
+
+    /// See [`ShardRouter::lost`].
+    pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
+        self.of(leader.shard).lost(leader, now_at, answer);
+    }
+
+    /// See [`ShardRouter::moved_from`].
+    pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
+        self.of(current.shard).moved_from(current).await
+    }
+
+    /// See [`ShardRouter::gone_from`].
+    pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
+        self.of(current.shard).gone_from(current).await
+    }
+
+    /// See [`ShardRouter::no_leader`].
+    pub(crate) fn no_leader(&self, started: Instant) -> Error {
+        self.current().no_leader(started)
+    }
+
+    fn current(&self) -> Arc<ShardRouter> {
+        self.of(match &self.target {
+            Target::Shard(id) => *id,
+            Target::Namespace(name) => self.shared.homes.lock().get(name).copied().unwrap_or(0),
+        })
+    }
+
+    fn of(&self, shard: u32) -> Arc<ShardRouter> {
+        let Shared { first, others, .. } = &*self.shared;
+        if shard == 0 {
+            return first.clone();
+        }
+        let new = || Arc::new(first.sibling(shard, first.credentials().clone()));
+        others.lock().entry(shard).or_insert_with(new).clone()
+    }
+
+    /// Notes the shard that an error names for the namespace. Returns whether it names one.
+    fn learn(&self, error: &Error) -> bool {
+        let (Target::Namespace(name), Error::Refused(refusal)) = (&self.target, error) else { return false };
+        let shard = refusal.details.get("shard").filter(|_| refusal.reason == Reason::WrongShard);
+        let Some(shard) = shard.and_then(|id| id.parse().ok()) else { return false };
+        self.shared.homes.lock().insert(name.clone(), shard);
+        true
+    }
+}

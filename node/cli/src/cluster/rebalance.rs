@@ -1,0 +1,82 @@
+//! `quorate cluster rebalance`: shows, pauses or awaits the balancing of replicas and leaders.
+
+use quorate_client::{Layout, PlannedMove};
+use serde_json::json;
+
+use crate::Failure;
+use crate::options::Options;
+use crate::output::{Format, print_json, print_line};
+use crate::shard::{route, wait};
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  List the moves that are under way or planned:
+    quorate cluster rebalance --dry-run
+  Wait until a new node has its share:
+    quorate cluster rebalance --wait
+
+The cluster balances itself. Without --dry-run or --pause, this command resumes
+balancing if it is paused. Lost and leaving nodes are replaced even then.
+")]
+pub(crate) struct Args {
+    /// Only list the moves.
+    #[arg(long, group = "mode")]
+    dry_run: bool,
+    /// Wait until no move is under way or planned.
+    #[arg(long, group = "mode")]
+    wait: bool,
+    /// Start no further moves for balance. Those under way are completed.
+    #[arg(long, group = "mode")]
+    pause: bool,
+    /// Resume balancing.
+    #[arg(long, group = "mode")]
+    resume: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let cluster = args.options.client()?.cluster();
+    let mut layout = cluster.layout().await?;
+    if args.pause || args.resume || layout.paused && !args.dry_run {
+        cluster.set_balancing_paused(args.pause).await?;
+        layout.paused = args.pause;
+    }
+    if args.wait {
+        // An election hides a shard from the plan for a moment.
+        let is_calm = |now: &Layout| now.shards.iter().all(|it| !it.is_moving() && it.leader.is_some());
+        layout = wait(&cluster, |now| now.planned.is_empty() && is_calm(now)).await?;
+    }
+    print(&layout, args.options.output)
+}
+
+fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
+    let moving = layout.shards.iter().filter(|shard| shard.is_moving());
+    if format == Format::Json {
+        let moving: Vec<_> =
+            moving.map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to })).collect();
+        let step = |it: &PlannedMove| json!({ "shard": it.shard, "from": it.from, "to": it.to, "leadership": it.leadership });
+        let planned: Vec<_> = layout.planned.iter().map(step).collect();
+        return print_json(&json!({ "paused": layout.paused, "moving": moving, "planned": planned }));
+    }
+    for shard in moving.clone() {
+        print_line(&format!(
+            "shard {}: moving a replica, {}",
+            shard.id,
+            route(shard.from.as_deref(), shard.to.as_deref())
+        ))?;
+    }
+    for PlannedMove { shard, from, to, leadership, .. } in &layout.planned {
+        let what = if *leadership { "the leadership" } else { "a replica" };
+        print_line(&format!(
+            "shard {shard}: planned to move {what}, {}",
+            route(from.as_deref(), to.as_deref())
+        ))?;
+    }
+    print_line(match (layout.paused, layout.planned.len() + moving.count()) {
+        (true, _) => "balancing is paused",
+        (false, 0) => "the cluster is balanced",
+        (false, _) => "balancing is on",
+    })
+}

@@ -1,0 +1,270 @@
+//! `quorate shard list|show|move|refound`: shows where shards are, and moves their replicas.
+
+use std::time::Duration;
+
+use quorate_client::{Cluster, Layout, NodeInfo, ShardInfo};
+use serde_json::{Value, json};
+
+use crate::Failure;
+use crate::cluster::status;
+use crate::frame::Frame;
+use crate::options::Options;
+use crate::output::{Format, print_json, print_line, warn};
+use crate::table::{table, verdict};
+use crate::units::bytes_for_people;
+use crate::watch::Watch;
+
+/// How often a command that waits for moves looks.
+pub(crate) const POLL: Duration = Duration::from_millis(250);
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  Show each shard's nodes, leader and namespaces:
+    quorate shard list
+  Show the replicas of shard 0:
+    quorate shard show 0
+";
+
+#[derive(clap::Subcommand)]
+pub(super) enum Cmd {
+    /// List the shards with their nodes, and the nodes with their replicas and leaders.
+    #[command(after_help = "\
+Examples:
+  Follow the moves after adding a node:
+    quorate shard list --watch
+  Print one JSON object per shard:
+    quorate shard list -o json
+
+TOLERATES is the number of further voters that can fail before the shard stops.
+")]
+    List {
+        /// Print only the nodes.
+        #[arg(long)]
+        nodes: bool,
+        #[command(flatten)]
+        watch: Watch,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Show a shard's quorum and replicas.
+    #[command(after_help = "\
+Examples:
+  Show the lag of each replica:
+    quorate shard show 0
+  Print one JSON object per replica:
+    quorate shard show 0 -o json
+")]
+    Show {
+        /// The shard.
+        id: u32,
+        #[command(flatten)]
+        watch: Watch,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Move a replica of a data shard to another node, and wait until it is there.
+    #[command(after_help = "\
+Examples:
+  Move a replica:
+    quorate shard move 1 --from n1 --to n4
+  Keep balancing from evening it out again:
+    quorate cluster rebalance --pause
+
+The move goes on if this command is interrupted.
+")]
+    Move {
+        /// The shard.
+        id: u32,
+        /// The node that has the replica. Name the target of a move under way to redirect that move.
+        #[arg(long, value_name = "NODE")]
+        from: String,
+        /// The node that is to have it.
+        #[arg(long, value_name = "NODE")]
+        to: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Start a data shard again after the permanent loss of all its replicas.
+    #[command(after_help = "\
+Examples:
+  Start it from a backup, which was restored while n1 was stopped:
+    quorate shard refound 1 --on n1
+  Check that it has its replicas again:
+    quorate shard show 1
+
+Restore the backup first with `quorate cluster restore --shard`. Without that
+the shard starts empty: its namespaces exist, but have no queues or keys.
+")]
+    Refound {
+        /// The shard.
+        id: u32,
+        /// The node that becomes its first member.
+        #[arg(long, value_name = "NODE")]
+        on: String,
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
+    match subcommand {
+        Cmd::List { nodes, watch, options } => {
+            let cluster = watch.client(&options)?.cluster();
+            watch
+                .show(&options, async |frame: &mut Frame| {
+                    let layout = cluster.layout().await?;
+                    if nodes { print_nodes(&layout, frame) } else { print(&layout, frame) }
+                })
+                .await
+        }
+        Cmd::Show { id, watch, options } => status::run(Some(id), watch, &options).await,
+        Cmd::Move { id, from, to, options } => {
+            let cluster = options.client()?.cluster();
+            cluster.move_shard(id, &from, &to).await?;
+            // The node that answers may not have heard of the move yet.
+            let has_arrived =
+                |it: &ShardInfo| it.id == id && it.nodes.contains(&to) && it.to.as_ref() != Some(&to);
+            let layout = wait(&cluster, |layout| layout.shards.iter().any(has_arrived)).await?;
+            match options.output {
+                Format::Json => print_json(&json!({ "shard": id, "from": from, "to": to })),
+                Format::Table if layout.paused => {
+                    print_line(&format!("moved shard {id} from {from} to {to}"))
+                }
+                Format::Table => print_line(&format!(
+                    "moved shard {id} from {from} to {to}; balancing is on, and may even that out again"
+                )),
+            }
+        }
+        Cmd::Refound { id, on, options } => {
+            let cluster = options.client()?.cluster();
+            cluster.refound_shard(id, &on).await?;
+            wait(&cluster, |layout| layout.shards.iter().any(|it| it.id == id && it.active)).await?;
+            match options.output {
+                Format::Json => print_json(&json!({ "shard": id, "founder": on })),
+                Format::Table => {
+                    print_line(&format!("shard {id} runs on {on}, and gets its other replicas next"))
+                }
+            }
+        }
+    }
+}
+
+/// Waits without a timeout until the layout is as wanted. Says on standard error what it waits for.
+pub(crate) async fn wait(cluster: &Cluster, is_done: impl Fn(&Layout) -> bool) -> Result<Layout, Failure> {
+    let mut told = Vec::new();
+    loop {
+        let layout = cluster.layout().await?;
+        if is_done(&layout) {
+            return Ok(layout);
+        }
+        let stopped = layout.shards.iter().filter(|it| it.tolerance < 0 && it.active);
+        let stopped =
+            stopped.map(|it| format!("shard {} has no quorum, and cannot move until it has", it.id));
+        let down = layout.nodes.iter().filter(|it| !it.reachable && !it.leaving);
+        let down = down.map(|it| format!("{} is unreachable, which may hold up moves", it.name));
+        for line in stopped.chain(down) {
+            if !told.contains(&line) {
+                warn(&line);
+                told.push(line);
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// A move in words. A shard that grows has no source, and one that shrinks no target.
+pub(crate) fn route(from: Option<&str>, to: Option<&str>) -> String {
+    match (from, to) {
+        (Some(from), Some(to)) => format!("{from} to {to}"),
+        (None, Some(to)) => format!("adding {to}"),
+        (Some(from), None) => format!("removing {from}"),
+        (None, None) => String::new(),
+    }
+}
+
+fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
+    if frame.format == Format::Json {
+        return layout.shards.iter().try_for_each(|shard| frame.json(&to_json(shard)));
+    }
+    let mut out = table(&["SHARD", "STATE", "LEADER", "NODES", "TOLERATES", "STATE SIZE", "NAMESPACES"])
+        .sparing(&["STATE SIZE"]);
+    for shard in &layout.shards {
+        let moving = route(shard.from.as_deref(), shard.to.as_deref());
+        let state = match (state(shard), shard.lag_entries) {
+            ("moving", 0) => format!("moving: {moving}"),
+            ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
+            (state, _) => state.replace('_', " "),
+        };
+        out.add_row(vec![
+            shard.id.to_string().into(),
+            verdict(&state, shard.leader.is_some() && shard.tolerance >= 0),
+            shard.leader.clone().unwrap_or_default().into(),
+            shard.nodes.join(", ").into(),
+            shard.tolerance.max(0).to_string().into(),
+            bytes_for_people(shard.state_bytes).into(),
+            if shard.id == 0 { "all others".to_owned() } else { shard.namespaces.join(", ") }.into(),
+        ]);
+    }
+    frame.table(&out)?;
+    frame.line("")?;
+    print_nodes(layout, frame)
+}
+
+fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
+    let mut out = table(&["NODE", "KIND", "STATE", "ZONE", "REPLICAS", "LEADERS"]);
+    for NodeInfo { name, zone, data_node, leaving, reachable, .. } in &layout.nodes {
+        let replicas = layout.shards.iter().filter(|it| it.uses(name)).count();
+        let leaders = layout.shards.iter().filter(|it| it.leader.as_ref() == Some(name)).count();
+        if frame.format == Format::Json {
+            frame.json(&json!({
+                "name": name,
+                "data_node": data_node,
+                "reachable": reachable,
+                "leaving": leaving,
+                "zone": zone,
+                "replicas": replicas,
+                "leaders": leaders,
+            }))?;
+        }
+        let state =
+            [if *reachable { "up" } else { "unreachable" }, if *leaving { ", leaving" } else { "" }].concat();
+        out.add_row(vec![
+            name.clone().into(),
+            if *data_node { "data node" } else { "member" }.into(),
+            verdict(&state, *reachable),
+            zone.clone().unwrap_or_default().into(),
+            replicas.to_string().into(),
+            leaders.to_string().into(),
+        ]);
+    }
+    if frame.format == Format::Json {
+        return Ok(());
+    }
+    frame.table(&out)?;
+    if layout.paused { frame.line("balancing is paused") } else { Ok(()) }
+}
+
+fn state(shard: &ShardInfo) -> &'static str {
+    match shard {
+        ShardInfo { active: false, .. } => "forming",
+        ShardInfo { tolerance: ..0, .. } => "no_quorum",
+        ShardInfo { leader: None, .. } => "no_leader",
+        _ if shard.is_moving() => "moving",
+        _ => "active",
+    }
+}
+
+fn to_json(shard: &ShardInfo) -> Value {
+    json!({
+        "shard": shard.id,
+        "state": state(shard),
+        "leader": shard.leader,
+        "nodes": shard.nodes,
+        "tolerance": shard.tolerance,
+        "state_bytes": shard.state_bytes,
+        "namespaces": shard.namespaces,
+        "from": shard.from,
+        "to": shard.to,
+        "lag_entries": shard.lag_entries,
+    })
+}

@@ -1,0 +1,35 @@
+//! Decides which shard a request is for.
+
+use axum::http::Uri;
+use percent_encoding::percent_decode_str;
+use quorate_node::service::{FIRST, Target};
+use quorate_terms::names::namespace_of_vhost;
+
+/// Every node serves these itself, so they work without a leader.
+const OF_NODE: [&str; 3] = ["/v1/cluster", "/v1/shards", "/v1/openapi.json"];
+/// These change or read the catalogue, whichever namespace they name.
+const OF_CATALOGUE: [&str; 6] =
+    ["/v1/cluster/", "/v1/shards/", "/v1/users", "/v1/namespaces", "/v1/session", "/api/"];
+/// These concern the shard in the parameter `shard`.
+const OF_SHARD: [&str; 2] = ["/v1/audit", "/v1/cluster/leader"];
+
+/// `route` is the pattern that the path has matched.
+pub fn of(route: &str, uri: &Uri) -> Target {
+    let parameter = |wanted: &str| {
+        let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        query.find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
+    };
+    if OF_NODE.contains(&route) {
+        Target::Node
+    } else if OF_SHARD.contains(&route) {
+        // The handler rejects a value that is no number.
+        Target::Shard(parameter("shard").and_then(|id| id.parse().ok()).unwrap_or(FIRST))
+    } else if route.starts_with("/api/queues/{vhost}") {
+        let vhost = percent_decode_str(uri.path().split('/').nth(3).unwrap_or_default()).decode_utf8_lossy();
+        Target::Namespace(namespace_of_vhost(&vhost).into())
+    } else if OF_CATALOGUE.iter().any(|prefix| route.starts_with(prefix)) {
+        Target::Shard(FIRST)
+    } else {
+        Target::Namespace(parameter("namespace").unwrap_or_default())
+    }
+}

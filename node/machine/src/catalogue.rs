@@ -1,0 +1,124 @@
+//! The whole catalogue at one revision, and the commands that turn a copy into it.
+
+use prost::Message as _;
+
+use crate::command::{HeirCopy, Layout, Placement, SyncCatalogue, UserCopy};
+use crate::limits::SYNC_RECORDS_MAX;
+
+/// A step ends after the record that takes it above this size.
+const STEP_BYTES: usize = 256 << 10;
+
+/// What every node and shard has to know. Nodes send it to each other in this encoding.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Catalogue {
+    /// Grows with every change. 0: the cluster has never had a data shard or a data node.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// Nodes and shards.
+    #[prost(message, required, tag = "2")]
+    pub layout: Layout,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "3")]
+    pub users: Vec<UserCopy>,
+    /// Sorted by id.
+    #[prost(message, repeated, tag = "4")]
+    pub heirs: Vec<HeirCopy>,
+    /// Sorted by name. Namespaces that are not listed are in shard 0.
+    #[prost(message, repeated, tag = "5")]
+    pub placements: Vec<Placement>,
+}
+
+/// How far a shard's catalogue is. It is a row of the state.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Progress {
+    /// The newest revision of which a part was applied.
+    #[prost(uint64, tag = "1")]
+    pub begun: u64,
+    /// The newest revision that was applied completely.
+    #[prost(uint64, tag = "2")]
+    pub complete: u64,
+    /// The number of [`SyncCatalogue`] commands that were applied.
+    #[prost(uint64, tag = "3")]
+    pub steps: u64,
+    /// The shard that this state belongs to.
+    #[prost(uint32, tag = "4")]
+    pub shard: u32,
+    /// Shard 0 may have lost changes that copies have. It takes none until the next `PutLayout`.
+    #[prost(bool, tag = "5")]
+    pub is_recovering: bool,
+}
+
+impl Progress {
+    /// Whether the records are exactly those of one revision.
+    pub fn is_whole(&self) -> bool {
+        self.begun == self.complete
+    }
+}
+
+enum Record {
+    User(UserCopy),
+    Heir(HeirCopy),
+    Placement(Placement),
+}
+
+impl Catalogue {
+    /// The user of that name.
+    pub fn user(&self, name: &str) -> Option<&UserCopy> {
+        self.users.binary_search_by(|user| user.name.as_str().cmp(name)).ok().map(|at| &self.users[at])
+    }
+
+    /// The placement of a namespace, unless it is in shard 0.
+    pub fn placement(&self, name: &str) -> Option<&Placement> {
+        let at = self.placements.binary_search_by(|one| one.name.as_str().cmp(name)).ok()?;
+        Some(&self.placements[at])
+    }
+
+    /// The shard that holds a namespace, or would if it existed.
+    pub fn shard_of(&self, namespace: &str) -> u32 {
+        self.placement(namespace).and_then(|placement| placement.shards.first().copied()).unwrap_or(0)
+    }
+
+    /// The commands that turn `copy` into this catalogue. `steps` is [`Progress::steps`] of the copy.
+    pub fn sync(&self, copy: &Self, shard: u32, steps: u64) -> Vec<SyncCatalogue> {
+        let step = |step| SyncCatalogue { shard, revision: self.revision, step, ..SyncCatalogue::default() };
+        let (mut all, mut last, mut bytes) = (Vec::new(), step(steps), 0);
+        for record in self.differences(copy) {
+            if last.records() == SYNC_RECORDS_MAX || bytes > STEP_BYTES {
+                let next = step(last.step + 1);
+                all.push(std::mem::replace(&mut last, next));
+                bytes = 0;
+            }
+            match record {
+                Record::User(user) => {
+                    bytes += user.encoded_len();
+                    last.users.push(user);
+                }
+                Record::Heir(heir) => {
+                    bytes += heir.encoded_len();
+                    last.heirs.push(heir);
+                }
+                Record::Placement(placement) => last.placements.push(placement),
+            }
+        }
+        last.layout = Some(self.layout.clone());
+        all.push(last);
+        all
+    }
+
+    /// Heirs come first, so that topology never lacks an owner between two steps.
+    fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
+        let has_heir = |heir: &HeirCopy| {
+            copy.heirs.binary_search_by_key(&heir.id, |one| one.id).is_ok_and(|at| copy.heirs[at] == *heir)
+        };
+        let heirs = self.heirs.iter().filter(move |heir| !has_heir(heir)).cloned();
+        let deleted = copy.users.iter().filter(|user| self.user(&user.name).is_none());
+        let deleted = deleted.map(|user| UserCopy { user: None, ..user.clone() });
+        let users = self.users.iter().filter(|user| copy.user(&user.name) != Some(user)).cloned();
+        let removed = copy.placements.iter().filter(|one| self.placement(&one.name).is_none());
+        let removed = removed.map(|one| Placement { shards: Vec::new(), ..one.clone() });
+        let placed = self.placements.iter().filter(|one| copy.placement(&one.name) != Some(one)).cloned();
+        (heirs.map(Record::Heir))
+            .chain(deleted.chain(users).map(Record::User))
+            .chain(removed.chain(placed).map(Record::Placement))
+    }
+}

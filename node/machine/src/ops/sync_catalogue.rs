@@ -1,0 +1,110 @@
+//! Applies a step of the catalogue to a copy, and creates or deletes the namespaces of the copy's shard.
+
+use quorate_simpoint::{Bug, planted};
+
+use super::put_namespace::{change, create, delete};
+use crate::catalogue::Progress;
+use crate::command::{HeirCopy, Placement, SyncCatalogue, UserCopy};
+use crate::error::{Done, Stop};
+use crate::names::{Name, UserName};
+use crate::reply::{Refusal, Reply};
+use crate::store::{Store, StoreError};
+use crate::tables::key;
+use crate::tables::row::{self, Access, Caller, Heir, Ids, Namespaces};
+use crate::tx::Tx;
+use crate::{lookup, read};
+
+pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogue) -> Done {
+    let SyncCatalogue { shard, revision, step, users, heirs, placements, layout } = command;
+    let before = read::catalogue_progress(&tx.rows)?;
+    let is_copy = if shard == 0 { before.is_recovering } else { before.begun == 0 || before.shard == shard };
+    if !is_copy {
+        return Err(Refusal::AccessChanged.into());
+    }
+    if revision < before.begun && !planted(Bug::OlderCatalogueApplied) {
+        return Err(Refusal::RevisionChanged { given: revision, current: before.begun }.into());
+    }
+    if step != before.steps {
+        return Err(Refusal::RevisionChanged { given: step, current: before.steps }.into());
+    }
+    for HeirCopy { id, heir, grants } in heirs {
+        tx.put_message(&key::heir(id), &Heir { user: heir, grants })?;
+    }
+    users.into_iter().try_for_each(|user| put_user(tx, user))?;
+    placements.iter().try_for_each(|placement| put_placement(tx, shard, placement))?;
+    let mut progress = Progress { begun: revision, steps: step.saturating_add(1), shard, ..before };
+    if let Some(layout) = layout {
+        tx.put_message(&key::layout(), &layout)?;
+        progress.complete = revision;
+    }
+    tx.put_message(&key::catalogue(), &progress)?;
+    Ok(Reply::Done)
+}
+
+fn put_user<S: Store>(
+    tx: &mut Tx<'_, S>,
+    UserCopy { name, id, revision, user }: UserCopy,
+) -> Result<(), Stop> {
+    let mut access: Access = row::get(&tx.rows, &key::access())?.unwrap_or_default();
+    remove_user(tx, &mut access, &name)?;
+    if let Some(user) = user {
+        // After a data loss in shard 0, the id may belong to another name here.
+        if let Some(Caller { name: other, .. }) = row::get(&tx.rows, &key::caller(id))? {
+            remove_user(tx, &mut access, &other)?;
+        }
+        access.users += 1;
+        access.admins += u64::from(user.is_admin());
+        tx.put_message(&key::user(UserName::of(&name)?), &row::User { id, revision, user })?;
+        tx.put_message(&key::caller(id), &Caller { revision, name })?;
+        tx.put_message(&key::caller(0), &Caller { revision: 1, name: String::new() })?;
+        let ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
+        tx.put_message(&key::ids(), &Ids { last_user: ids.last_user.max(id), ..ids })?;
+    }
+    tx.forget_callers();
+    Ok(tx.put_message(&key::access(), &access)?)
+}
+
+fn remove_user<S: Store>(tx: &mut Tx<'_, S>, access: &mut Access, name: &str) -> Result<(), Stop> {
+    let name_key = key::user(UserName::of(name)?);
+    let Some(old) = row::get::<row::User>(&tx.rows, &name_key)? else { return Ok(()) };
+    access.users -= 1;
+    access.admins -= u64::from(old.user.is_admin());
+    tx.rows.delete(&name_key)?;
+    Ok(tx.rows.delete(&key::caller(old.id))?)
+}
+
+fn put_placement<S: Store>(tx: &mut Tx<'_, S>, shard: u32, placement: &Placement) -> Result<(), Stop> {
+    let name = Name::of("name", &placement.name)?;
+    let local = lookup::find_namespace(&tx.rows, name)?;
+    // A recovered shard 0 keeps the namespaces that it stores itself.
+    if shard == 0 && local.is_some() {
+        return Ok(());
+    }
+    record(tx, name, placement)?;
+    let is_wanted = placement.shards.contains(&shard) && !placement.is_closing;
+    match local {
+        Some(id) if is_wanted => change(tx.namespace(id)?, placement.revision, placement.quotas),
+        None if is_wanted => {
+            let id = create(tx, name, placement.floor.into())?;
+            change(tx.namespace(id)?, placement.revision, placement.quotas);
+        }
+        // One that is not empty stays, whatever the catalogue says.
+        Some(id) => match delete(tx, id, name) {
+            Ok(()) | Err(Stop::Refused(_)) => {}
+            Err(failed) => return Err(failed),
+        },
+        None => {}
+    }
+    Ok(())
+}
+
+fn record<S: Store>(tx: &mut Tx<'_, S>, name: Name<'_>, placement: &Placement) -> Result<(), StoreError> {
+    let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
+    all.placed -= u64::from(super::catalogue::find(tx, name)?.is_some());
+    all.placed += u64::from(!placement.shards.is_empty());
+    tx.put_message(&key::namespaces(), &all)?;
+    match placement.shards.is_empty() {
+        true => tx.rows.delete(&key::placement(name)),
+        false => tx.put_message(&key::placement(name), placement),
+    }
+}

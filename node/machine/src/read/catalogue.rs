@@ -1,0 +1,62 @@
+//! Reads the catalogue, or a data shard's copy of it.
+
+use prost::Message;
+
+use super::error::ReadError;
+use crate::catalogue::{Catalogue, Progress};
+use crate::command::{Floor, HeirCopy, Layout, Placement, UserCopy};
+use crate::names::Name;
+use crate::store::{Read, StoreError};
+use crate::tables::row::{self, Ends, Heir, Namespaces};
+use crate::tables::{Key, Table, key};
+
+/// How far the state's catalogue is.
+pub fn catalogue_progress(store: &impl Read) -> Result<Progress, StoreError> {
+    Ok(row::get(store, &key::catalogue())?.unwrap_or_default())
+}
+
+/// The nodes and shards; empty before the catalogue was started.
+pub fn layout(store: &impl Read) -> Result<Layout, StoreError> {
+    Ok(row::get(store, &key::layout())?.unwrap_or_default())
+}
+
+/// Where a namespace is, unless it is in shard 0.
+pub fn placement(store: &impl Read, name: &str) -> Result<Option<Placement>, ReadError> {
+    Ok(row::get(store, &key::placement(Name::of("name", name)?))?)
+}
+
+/// Where the last namespace of this name in this shard ended.
+pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
+    let former: Option<Ends> = row::get(store, &key::namespace_tombstone(Name::of("name", name)?))?;
+    let all: Namespaces = row::get(store, &key::namespaces())?.unwrap_or_default();
+    Ok(former.or(all.floor).unwrap_or_default().into())
+}
+
+/// All records. They mix two revisions unless [`Progress::is_whole`].
+pub fn catalogue(store: &impl Read) -> Result<Catalogue, StoreError> {
+    let user = |key: &[u8], row::User { id, revision, user }| {
+        Ok(UserCopy { name: String::from_utf8_lossy(&key[1..]).into_owned(), id, revision, user: Some(user) })
+    };
+    let heir =
+        |key: &[u8], Heir { user, grants }| Ok(HeirCopy { id: key::last_u64(key)?, heir: user, grants });
+    Ok(Catalogue {
+        revision: catalogue_progress(store)?.complete,
+        layout: layout(store)?,
+        users: all(store, Table::User, user)?,
+        heirs: all(store, Table::Heir, heir)?,
+        placements: all(store, Table::Placement, |_, placement| Ok(placement))?,
+    })
+}
+
+fn all<R: Message + Default, T>(
+    store: &impl Read,
+    table: Table,
+    convert: impl Fn(&[u8], R) -> Result<T, StoreError>,
+) -> Result<Vec<T>, StoreError> {
+    let (mut from, end, mut found) = (key::all(table), key::all(table).end(), Vec::new());
+    while let Some((key, value)) = store.first(&from, &end)? {
+        found.push(convert(&key, row::decode(&key, value)?)?);
+        from = Key::read(&key)?.next();
+    }
+    Ok(found)
+}

@@ -1,0 +1,122 @@
+//! The client of the `Directory` service, with which nodes spread the catalogue and reach shards of which
+//! they have no replica. Every call has a deadline, and an error says why there was no answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use parking_lot::Mutex;
+use quorate_proto::peer::v1::FetchRequest;
+use quorate_proto::peer::v1::directory_client::DirectoryClient;
+pub use quorate_proto::peer::v1::{NamespaceUsage, NodeReport, ReplicaReport, ReportResponse, ShardRequest};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::peers::{self, PEER_MESSAGE_BYTES_MAX};
+use crate::transport::Transport;
+
+/// How long the leader holds back its answer to a report if there is no news.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// For answers that may be long, or need a majority.
+const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
+/// For each part of a backup.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Addresses change, so all connections are dropped when there are more.
+const LINKS_MAX: usize = 256;
+
+/// Connections to other nodes, by peer address.
+pub struct Links {
+    transport: Arc<dyn Transport>,
+    open: Mutex<BTreeMap<String, DirectoryClient<Channel>>>,
+}
+
+impl Links {
+    /// Connections are opened when they are first used.
+    pub fn new(transport: Arc<dyn Transport>) -> Self {
+        Self { transport, open: Mutex::default() }
+    }
+
+    /// Reports to the leader of shard 0.
+    pub async fn report(&self, addr: &str, report: NodeReport) -> Result<ReportResponse, String> {
+        self.within(addr, REPORT_INTERVAL + ANSWER_TIMEOUT, self.to(addr).report(report)).await
+    }
+
+    /// The node's encoded catalogue.
+    pub async fn fetch(&self, addr: &str, cluster_id: Bytes) -> Result<Bytes, String> {
+        let (mut all, mut revision) = (BytesMut::new(), None);
+        loop {
+            let request = FetchRequest { cluster_id: cluster_id.clone(), offset: all.len() as u64 };
+            let part = self.within(addr, SLOW_TIMEOUT, self.to(addr).fetch(request)).await?;
+            if *revision.get_or_insert(part.revision) != part.revision || part.data.is_empty() {
+                return Err("the catalogue changed during the transfer".into());
+            }
+            all.extend_from_slice(&part.data);
+            if all.len() as u64 >= part.length {
+                return Ok(all.freeze());
+            }
+        }
+    }
+
+    /// Whether the node leads the shard. An error if it has no replica.
+    pub async fn leads(&self, addr: &str, request: ShardRequest) -> Result<bool, String> {
+        Ok(self.within(addr, ANSWER_TIMEOUT / 2, self.to(addr).find_leader(request)).await?.leads)
+    }
+
+    /// Asks a shard's leader to hand over.
+    pub async fn hand_over(&self, addr: &str, request: ShardRequest) -> Result<(), String> {
+        self.within(addr, SLOW_TIMEOUT, self.to(addr).hand_over(request)).await.map(drop)
+    }
+
+    /// Asks a shard's leader what namespaces hold.
+    pub async fn usage(&self, addr: &str, request: ShardRequest) -> Result<Vec<NamespaceUsage>, String> {
+        Ok(self.within(addr, ANSWER_TIMEOUT, self.to(addr).usage(request)).await?.namespaces)
+    }
+
+    /// A shard's part of a backup. It has a connection of its own, so that it delays no report.
+    pub async fn backup(
+        &self,
+        addr: &str,
+        request: ShardRequest,
+    ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
+        let parts = self.within(addr, SLOW_TIMEOUT, self.connect(addr).backup(request)).await?;
+        let next = |mut parts: tonic::Streaming<quorate_proto::peer::v1::BackupPart>| async move {
+            let part = tokio::time::timeout(BACKUP_TIMEOUT, parts.message()).await.map_err(|_| TIMED_OUT)?;
+            Ok(part.map_err(|status| status.message().to_owned())?.map(|part| (part.data, parts)))
+        };
+        Ok(futures::stream::try_unfold(parts, next).boxed())
+    }
+
+    fn to(&self, addr: &str) -> DirectoryClient<Channel> {
+        let mut open = self.open.lock();
+        if open.len() >= LINKS_MAX {
+            open.clear();
+        }
+        open.entry(addr.to_owned()).or_insert_with(|| self.connect(addr)).clone()
+    }
+
+    fn connect(&self, addr: &str) -> DirectoryClient<Channel> {
+        let addr = addr.to_owned();
+        DirectoryClient::new(peers::channel(&self.transport, Arc::new(move || addr.clone())))
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+    }
+
+    async fn within<T>(
+        &self,
+        addr: &str,
+        deadline: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, String> {
+        let Ok(answer) = tokio::time::timeout(deadline, call).await else {
+            // The connection may be dead, or lead to a host that no longer has the address.
+            self.open.lock().remove(addr);
+            return Err(TIMED_OUT.into());
+        };
+        answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+    }
+}
+
+const TIMED_OUT: &str = "request timed out";

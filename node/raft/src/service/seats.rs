@@ -1,0 +1,141 @@
+//! The node's identity and replica in each shard, and the check that a request is meant for them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::join_all;
+use parking_lot::RwLock;
+use quorate_proto::peer::v1 as wire;
+use quorate_simpoint::{Bug, planted};
+use quorate_storage::identity::DATA_NODE;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::{Join, LocalNode, PeerApi};
+use crate::peers::Me;
+use crate::replica::Replica;
+
+pub(super) struct Shared {
+    pub(super) node: LocalNode,
+    pub(super) adoptions: mpsc::Sender<wire::AdoptRequest>,
+    seats: RwLock<BTreeMap<u32, Seat>>,
+    is_drained: AtomicBool,
+}
+
+/// The node in one shard. A data node has an identity in shard 0, but no replica.
+#[derive(Clone)]
+pub(super) struct Seat {
+    pub(super) incarnation: [u8; 16],
+    pub(super) me: Option<Me>,
+    pub(super) replica: Option<Replica>,
+    pub(super) joins: mpsc::Sender<Join>,
+}
+
+impl PeerApi {
+    /// An API for a node that has a name and a data directory. `me` is `None` only if that directory is new:
+    /// the others found a cluster on that word. Adoptions by the node that forms the cluster arrive at
+    /// `adoptions`, and new nodes that ask for membership at `joins`.
+    pub fn new(
+        node: LocalNode,
+        me: Option<Me>,
+        adoptions: mpsc::Sender<wire::AdoptRequest>,
+        joins: mpsc::Sender<Join>,
+    ) -> Self {
+        let seats =
+            RwLock::new([(0, Seat { incarnation: node.incarnation, me, replica: None, joins })].into());
+        Self(Arc::new(Shared { node, adoptions, seats, is_drained: AtomicBool::new(false) }))
+    }
+
+    /// From now on the node answers for a data shard, in which its directory has this incarnation.
+    pub fn open_shard(&self, shard: u32, incarnation: [u8; 16], joins: mpsc::Sender<Join>) {
+        self.0.seats.write().insert(shard, Seat { incarnation, me: None, replica: None, joins });
+    }
+
+    /// Lets go of a shard's replica, so that it can be shut down.
+    pub fn close_shard(&self, shard: u32) {
+        let mut seats = self.0.seats.write();
+        match seats.get_mut(&shard) {
+            // Without its identity the node would look new to those who form a cluster.
+            Some(seat) if shard == 0 => seat.replica = None,
+            _ => drop(seats.remove(&shard)),
+        }
+    }
+
+    /// From now on the node is a member of the identity's shard.
+    pub fn set_identity(&self, me: Me) {
+        if let Some(seat) = self.0.seats.write().get_mut(&me.shard) {
+            seat.me = Some(me);
+        }
+    }
+
+    /// From now on the replica's shard is served.
+    pub fn add_replica(&self, replica: Replica) {
+        if let Some(seat) = self.0.seats.write().get_mut(&replica.me().shard) {
+            replica.health().set_drained(self.is_drained());
+            seat.replica = Some(replica);
+        }
+    }
+
+    /// Whether other nodes are to lead.
+    pub fn is_drained(&self) -> bool {
+        self.0.is_drained.load(Ordering::Relaxed)
+    }
+
+    /// [`Replica::drain`] for every replica, also for those that start later.
+    pub async fn drain_all(&self, drained: bool) {
+        self.0.is_drained.store(drained, Ordering::Relaxed);
+        join_all(self.replicas().iter().map(|replica| replica.drain(drained))).await;
+    }
+
+    pub(super) fn replicas(&self) -> Vec<Replica> {
+        self.0.seats.read().values().filter_map(|seat| seat.replica.clone()).collect()
+    }
+
+    pub(super) fn seat(&self, shard: u32) -> Result<Seat, Status> {
+        self.0.seats.read().get(&shard).cloned().ok_or_else(not_available)
+    }
+
+    /// Checks a request that concerns the whole node.
+    pub(super) fn check_node(&self, route: wire::Route) -> Result<(), Status> {
+        match self.seat(0)?.me.filter(|me| me.joined_at == DATA_NODE) {
+            Some(me) => check_recipient(&me, &route),
+            None => self.replica(Some(route)).map(drop),
+        }
+    }
+
+    /// The replica that a request is meant for, if it is meant for this node at all.
+    pub(super) fn replica(&self, route: Option<wire::Route>) -> Result<Replica, Status> {
+        let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
+        let replica = {
+            let seats = self.0.seats.read();
+            let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(not_available)?;
+            let me =
+                me.as_ref().ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
+            check_recipient(me, &route)?;
+            replica.clone().ok_or_else(not_available)?
+        };
+        match replica.incarnation_of(route.from) {
+            Some(known) if known != route.from_incarnation.as_ref() && !planted(Bug::AmnesiaAccepted) => {
+                Err(Status::failed_precondition(
+                    "the sender lost its data: its data directory is not the member's",
+                ))
+            }
+            _ => Ok(replica),
+        }
+    }
+}
+
+fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {
+    if route.cluster_id.as_ref() == me.cluster_id && route.to == me.node_id {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "the request for node {} reached the wrong node or cluster; this is {} (id {})",
+        route.to, me.name, me.node_id
+    )))
+}
+
+fn not_available() -> Status {
+    Status::unavailable("the shard is not available here yet")
+}

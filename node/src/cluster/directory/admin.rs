@@ -1,0 +1,115 @@
+//! What operators change in the layout: moves, balancing, leaving nodes and lost shards.
+
+use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+
+use super::{CatalogueError, Directory};
+use crate::cluster::planner::{View, replace};
+use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::shards::ShardId;
+
+impl Directory {
+    /// Starts moving a replica. If `from` is the target of a move under way, that move is redirected.
+    pub async fn move_shard(&self, id: ShardId, from: &str, to: &str) -> Result<(), CatalogueError> {
+        let change = |layout: &mut Layout| {
+            let view = View::reported(self, layout, None);
+            let entry = layout.shard(id).filter(|it| it.is_active).ok_or(CatalogueError::UnknownShard(id))?;
+            if entry.from == from && entry.to == to && entry.is_moving() {
+                return Ok(()); // a repeated request
+            }
+            if !entry.wants(from) {
+                node(layout, from)?;
+                return Err(CatalogueError::unfit(from, format!("has no replica of shard {id}")));
+            }
+            if entry.is_moving() && entry.to != from {
+                return Err(CatalogueError::unfit(
+                    from,
+                    format!("cannot be moved yet: shard {id} is already moving"),
+                ));
+            }
+            check_target(layout, &view, to)?;
+            if entry.wants(to) {
+                return Err(CatalogueError::unfit(to, format!("already has a replica of shard {id}")));
+            }
+            if !view.has_space(to, id) {
+                return Err(CatalogueError::unfit(to, format!("has too little disk space for shard {id}")));
+            }
+            layout.shard_mut(id).into_iter().for_each(|entry| replace(entry, from, to));
+            Ok(())
+        };
+        self.edit(change).await
+    }
+
+    /// Pauses or resumes balancing.
+    pub async fn set_paused(&self, is_paused: bool) -> Result<(), CatalogueError> {
+        let change = |layout: &mut Layout| {
+            layout.is_paused = is_paused;
+            Ok(())
+        };
+        self.edit(change).await
+    }
+
+    /// Starts or stops moving all replicas off a node. Returns how many it still has.
+    pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
+        let change = |layout: &mut Layout| {
+            let entry = NodeEntry { is_leaving, ..node(layout, name)?.clone() };
+            layout.put_node(entry);
+            if layout.nodes.iter().all(|node| node.is_leaving || node.is_data_node) {
+                return Err(CatalogueError::unfit(name, "cannot leave: it is the last voting member"));
+            }
+            Ok(layout.shards.iter().filter(|entry| entry.uses(name)).count())
+        };
+        self.edit(change).await
+    }
+
+    /// Removes a data node that has no replicas. Returns false for a member of shard 0.
+    pub async fn remove_data_node(&self, name: &str) -> Result<bool, CatalogueError> {
+        let change = |layout: &mut Layout| {
+            if layout.shards.iter().any(|entry| entry.uses(name)) {
+                return Err(CatalogueError::Busy(format!("{name} still has replicas")));
+            }
+            let is_data_node = node(layout, name)?.is_data_node;
+            layout.nodes.retain(|node| node.name != name || !is_data_node);
+            Ok(is_data_node)
+        };
+        self.edit(change).await
+    }
+
+    /// Lets a node found a new Raft group for a shard that has lost all its replicas.
+    pub async fn refound(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
+        // Reports would not do: a new leader has none.
+        let alive = match self.replica(id) {
+            Some(_) => Some(self.me()?.name.clone()),
+            None => self.ask_hosts(id).await.map(|host| host.name),
+        };
+        let change = |layout: &mut Layout| {
+            check_target(layout, &View::reported(self, layout, None), name)?;
+            let entry =
+                layout.shard_mut(id).filter(|it| it.has_served()).ok_or(CatalogueError::UnknownShard(id))?;
+            if let Some(alive) = alive {
+                let problem =
+                    format!("still has a replica of shard {id}; use `quorate cluster recover --shard {id}`");
+                return Err(CatalogueError::unfit(&alive, problem));
+            }
+            *entry = ShardEntry { id, nodes: vec![name.into()], was_lost: true, ..ShardEntry::default() };
+            Ok(())
+        };
+        self.edit(change).await
+    }
+}
+
+fn node<'a>(layout: &'a Layout, name: &str) -> Result<&'a NodeEntry, CatalogueError> {
+    layout.node(name).ok_or_else(|| CatalogueError::UnknownNode(name.into()))
+}
+
+fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), CatalogueError> {
+    let problem = if node(layout, name)?.is_leaving {
+        "is leaving the cluster"
+    } else if !view.nodes.get(name).is_some_and(|node| node.is_up) {
+        "is unreachable"
+    } else if layout.shards.iter().filter(|entry| entry.uses(name)).count() >= REPLICAS_PER_NODE_MAX {
+        "has reached the limit of replicas"
+    } else {
+        return Ok(());
+    };
+    Err(CatalogueError::unfit(name, problem))
+}

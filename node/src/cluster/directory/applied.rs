@@ -1,0 +1,73 @@
+//! Waits on the leader of shard 0 until a change of the catalogue has spread.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_machine::catalogue::Catalogue;
+use quorate_simpoint::{Bug, planted};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{CatalogueError, Directory, Heard};
+use crate::shards::{Shard, ShardId};
+
+/// For the nodes that are up. Clients repeat a call after a second.
+const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
+/// For all shards. It counts from the first revocation that waited, so a repeated call gets its answer.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Directory {
+    /// Returns when the nodes that are up have what `first` has applied, or after a short time.
+    pub async fn await_spread(&self, first: &Shard) {
+        let (revision, mut heard) = (self.catalogue_with(first).revision, self.heard());
+        let has_spread = |all: &BTreeMap<String, Heard>| {
+            all.values().all(|one| one.report.revision >= revision || !one.is_up())
+        };
+        drop(timeout(SPREAD_TIMEOUT, heard.wait_for(has_spread)).await);
+    }
+
+    /// Returns when every data shard has committed what `first` has applied.
+    pub async fn await_revoked(&self, first: &Shard) -> Result<(), CatalogueError> {
+        let catalogue = self.catalogue_with(first);
+        if catalogue.revision == 0 || planted(Bug::RevokeReturnsEarly) {
+            return Ok(());
+        }
+        let since = *self.0.revoking_since.lock().get_or_insert_with(Instant::now);
+        let deadline = (since + REVOKE_TIMEOUT).max(Instant::now() + SPREAD_TIMEOUT);
+        let mut heard = self.heard();
+        let applied = async {
+            drop(timeout_at(deadline, heard.wait_for(|all| lagging(&catalogue, all).is_empty())).await)
+        };
+        futures::join!(applied, self.await_spread(first));
+        let all = heard.borrow().clone();
+        let lagging = lagging(&catalogue, &all);
+        if !lagging.is_empty() {
+            return Err(CatalogueError::Lagging(lagging));
+        }
+        *self.0.revoking_since.lock() = None;
+        Ok(())
+    }
+
+    /// Whether an earlier revocation may still be waiting for a shard. A new leader cannot rule that out.
+    pub fn is_revoking(&self) -> bool {
+        !self.lagging_shards().is_empty()
+    }
+
+    /// On the leader of shard 0: the data shards that have not confirmed the current catalogue.
+    pub fn lagging_shards(&self) -> Vec<ShardId> {
+        let all = self.heard().borrow().clone();
+        let lagging = lagging(&self.catalogue(), &all);
+        if lagging.is_empty() {
+            *self.0.revoking_since.lock() = None;
+        }
+        lagging
+    }
+}
+
+/// What one replica has applied is committed, so every later command of its shard sees it.
+fn lagging(catalogue: &Catalogue, heard: &BTreeMap<String, Heard>) -> Vec<ShardId> {
+    let current =
+        heard.values().flat_map(|one| &one.report.replicas).filter(|it| it.revision >= catalogue.revision);
+    let current: std::collections::BTreeSet<_> = current.map(|it| (it.shard, &it.cluster_id)).collect();
+    let active = catalogue.layout.shards.iter().filter(|entry| entry.is_active);
+    active.filter(|entry| !current.contains(&(entry.id, &entry.cluster_id))).map(|entry| entry.id).collect()
+}

@@ -1,0 +1,133 @@
+//! Changes the layout on the leader of shard 0, and keeps its node records true.
+
+use bytes::Bytes;
+use quorate_machine::command::{Layout, NodeEntry, Op, PutLayout};
+use quorate_machine::read;
+use quorate_machine::reply::Reply;
+use quorate_machine::versions::OUTBOXES;
+use quorate_raft::types::{Peer, peer_from_wire};
+
+use super::sync::copy_into;
+use super::{CatalogueError, Directory};
+use crate::shards::{FIRST, Shard};
+
+/// After a data loss in shard 0, this many shard ids may have been used without its knowledge.
+const SHARD_IDS_LOST_MAX: u32 = 1000;
+
+impl Directory {
+    /// Applies `change` to the current layout, and commits the result if it differs.
+    pub(in crate::cluster) async fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut Layout) -> Result<T, CatalogueError>,
+    ) -> Result<T, CatalogueError> {
+        let (first, _editing) = (self.first().await?, self.0.editing.lock().await);
+        let ((progress, before), _) =
+            first.read(|state| (read::catalogue_progress(state), read::layout(state))).await?;
+        if progress?.is_recovering {
+            return Err(CatalogueError::Busy("shard 0 is recovering the catalogue".into()));
+        }
+        if first.replica.written_version() < OUTBOXES {
+            return Err(CatalogueError::NeedsUpgrade);
+        }
+        let before = before?;
+        let mut layout = self.described(&first, before.clone());
+        let result = change(&mut layout)?;
+        if layout != before {
+            propose(&first, Op::PutLayout(PutLayout { layout })).await?;
+        }
+        self.catalogue_with(&first);
+        Ok(result)
+    }
+
+    /// Ends the recovery of shard 0, after taking over the newest catalogue that a node has reported.
+    pub(in crate::cluster) async fn finish_recovery(&self, first: &Shard) -> Result<(), CatalogueError> {
+        let _editing = self.0.editing.lock().await;
+        let heard = self.heard().borrow().clone();
+        let newest = heard.into_values().filter(|one| one.is_up()).max_by_key(|one| one.report.revision);
+        if let Some(report) = newest.map(|one| one.report)
+            && !self.catch_up(&report.node.unwrap_or_default().peer_addr, report.revision).await
+        {
+            return Err(CatalogueError::Busy("the newest catalogue could not be fetched".into()));
+        }
+        let (catalogue, progress) =
+            (self.refresh(), first.read(|state| read::catalogue_progress(state)).await?.0?);
+        if !progress.is_recovering {
+            return Ok(());
+        }
+        if catalogue.revision > progress.complete {
+            tracing::warn!("shard 0 takes over revision {} of the catalogue from a copy", catalogue.revision);
+            copy_into(first, &catalogue).await?;
+        }
+        let stored = read::layout(&first.state().read())?;
+        let mut layout = self.described(first, stored);
+        layout.last_shard = layout.last_shard.saturating_add(SHARD_IDS_LOST_MAX);
+        propose(first, Op::PutLayout(PutLayout { layout })).await.map(drop)
+    }
+
+    /// The layout with the members of shard 0 as they are now, and with what nodes have reported.
+    pub(in crate::cluster) fn described(&self, first: &Shard, mut layout: Layout) -> Layout {
+        (layout.cluster_id, layout.version) = (self.cluster_id(), first.replica.active_version());
+        let membership = first.replica.membership();
+        layout.nodes.retain(|node| node.is_data_node || membership.named(&node.name).next().is_some());
+        for member in &membership.members {
+            // Of two members with one name, the later one replaces the earlier.
+            if membership.named(&member.peer.name).all(|other| other.id <= member.id) {
+                let known = layout.node(&member.peer.name).cloned().unwrap_or_default();
+                let is_leaving = known.is_leaving && known.id == member.id;
+                layout.put_node(NodeEntry {
+                    zone: known.zone,
+                    is_leaving,
+                    ..entry_of(member.id, &member.peer)
+                });
+            }
+        }
+        let heard = self.heard().borrow().clone();
+        for node in &mut layout.nodes {
+            let Some(report) = heard.get(&node.name).map(|heard| &heard.report) else { continue };
+            let Some(member) = report.node.as_ref().filter(|member| member.id == node.id) else { continue };
+            if let (true, Ok(peer)) = (node.is_data_node, peer_from_wire(member)) {
+                *node =
+                    NodeEntry { is_data_node: true, is_leaving: node.is_leaving, ..entry_of(node.id, &peer) };
+            }
+            node.zone.clone_from(&report.zone);
+        }
+        layout
+    }
+
+    /// The local replica of shard 0, or where to find it.
+    pub(super) async fn first(&self) -> Result<Shard, CatalogueError> {
+        match self.replica(FIRST) {
+            Some(first) => Ok(first),
+            None => Err(self.redirect(FIRST).await.into()),
+        }
+    }
+}
+
+/// The record of a member of shard 0.
+pub(in crate::cluster) fn entry_of(id: u64, peer: &Peer) -> NodeEntry {
+    NodeEntry {
+        name: peer.name.clone(),
+        id,
+        incarnation: Bytes::copy_from_slice(&peer.incarnation),
+        peer_addr: peer.peer_addr.clone(),
+        client_addr: peer.client_addr.clone(),
+        reads_from: peer.versions.reads_from,
+        reads_to: peer.versions.reads_to,
+        writes: peer.versions.writes,
+        ..NodeEntry::default()
+    }
+}
+
+/// The node of a record.
+pub fn peer_of(node: &NodeEntry) -> Peer {
+    let NodeEntry { name, peer_addr, client_addr, reads_from, reads_to, writes, .. } = node.clone();
+    let incarnation = node.incarnation.as_ref().try_into().unwrap_or_default();
+    let versions = quorate_machine::Versions { reads_from, reads_to, writes };
+    Peer { name, incarnation, peer_addr, client_addr, versions }
+}
+
+/// Proposes a command of the node itself. A refusal means that the state has changed meanwhile.
+pub(super) async fn propose(shard: &Shard, op: Op) -> Result<Reply, CatalogueError> {
+    let answer = shard.proposer.propose(op).await.map_err(|e| shard.not_done(e))?;
+    answer.map_err(|refusal| CatalogueError::Busy(refusal.to_string()))
+}

@@ -1,0 +1,170 @@
+//! Finds a shard's leader. A node with a replica knows it from Raft. Any other asks the nodes that hold one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use quorate_machine::command::{Layout, NodeEntry};
+use quorate_raft::HAND_OVER_TIMEOUT;
+use tokio::time::Instant;
+
+use super::Directory;
+use crate::shards::error::Unavailable;
+use crate::shards::{FIRST, Shard, ShardId};
+
+/// How long the result of asking is used. One without a leader is kept for a quarter of that.
+const GOOD_FOR: Duration = Duration::from_millis(400);
+
+/// The last result for each shard. Its lock lets one caller ask for all.
+#[derive(Default)]
+pub(super) struct Cache(Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Found>>>>);
+
+type Found = Option<(Instant, Option<Host>)>;
+
+/// Another node, which has a replica of a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    /// Its id in the cluster.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// `host:port` for other nodes.
+    pub peer_addr: String,
+    /// `host:port` for clients.
+    pub client_addr: String,
+    /// False if no leader was found.
+    pub leads: bool,
+}
+
+impl Directory {
+    /// The shard's leader if it is another node. A node without a replica falls back to one that has one.
+    pub async fn find_host(&self, id: ShardId) -> Option<Host> {
+        let Some(shard) = self.replica(id) else { return self.ask_hosts(id).await };
+        shard.await_leader().await.err()?;
+        match self.followed(&shard) {
+            // A replica that was moved away no longer hears from the leader.
+            None if id != FIRST && !self.is_wanted(id) => self.ask_hosts(id).await,
+            leader => leader,
+        }
+    }
+
+    /// Returns when [`Self::find_host`] would give another answer.
+    pub async fn host_replaced(&self, id: ShardId, host: &Host) {
+        if let Some(shard) = self.replica(id) {
+            let mut leadership = shard.leadership.clone();
+            leadership.mark_unchanged();
+            while self.followed(&shard).is_some_and(|leader| leader.id == host.id) {
+                if leadership.changed().await.is_err() {
+                    return std::future::pending().await; // the replica has stopped
+                }
+            }
+            if id == FIRST || self.is_wanted(id) {
+                return;
+            }
+        }
+        while self.ask_hosts(id).await.is_some_and(|found| found.id == host.id) {
+            tokio::time::sleep(GOOD_FOR).await;
+        }
+    }
+
+    /// The error that sends a client to where the shard is.
+    pub async fn redirect(&self, id: ShardId) -> Unavailable {
+        match self.find_host(id).await {
+            Some(Host { name, client_addr, .. }) => Unavailable::NotLeader { name, client_addr },
+            None => Unavailable::NoQuorum,
+        }
+    }
+
+    /// Asks the other nodes that hold the shard.
+    pub async fn ask_hosts(&self, id: ShardId) -> Option<Host> {
+        let (catalogue, me) = (self.catalogue(), self.me().ok()?);
+        let others: Vec<&NodeEntry> =
+            hosts(&catalogue.layout, id).filter(|node| node.name != me.name).collect();
+        others.first()?;
+        let slot = self.0.leaders.0.lock().entry(id).or_default().clone();
+        let mut last = slot.lock().await;
+        if let Some((_, host)) = last.as_ref().filter(|(until, _)| Instant::now() < *until) {
+            return host.clone();
+        }
+        let ask = |node| self.ask_host(id, node);
+        let (mut asked, mut found) = (others.into_iter().map(ask).collect::<FuturesUnordered<_>>(), None);
+        while !found.as_ref().is_some_and(|host: &Host| host.leads)
+            && let Some(answer) = asked.next().await
+        {
+            found = answer.filter(|host| host.leads || found.is_none()).or(found);
+        }
+        let good_for = if found.as_ref().is_some_and(|host| host.leads) { GOOD_FOR } else { GOOD_FOR / 4 };
+        *last = Some((Instant::now() + good_for, found.clone()));
+        found
+    }
+
+    async fn ask_host(&self, id: ShardId, node: &NodeEntry) -> Option<Host> {
+        let leads = self.0.links.leads(&node.peer_addr, self.request(id, Vec::new())).await.ok()?;
+        let NodeEntry { id, name, peer_addr, client_addr, .. } = node.clone();
+        Some(Host { id, name, peer_addr, client_addr, leads })
+    }
+
+    /// Peer addresses at which members of a shard may be found.
+    pub fn seeds(&self, id: ShardId) -> Vec<String> {
+        let (catalogue, me) = (self.catalogue(), self.me().map(|me| me.name.as_str()).unwrap_or_default());
+        let listed = hosts(&catalogue.layout, id).filter(|node| node.name != me).map(|node| &node.peer_addr);
+        listed.chain(self.0.setup.seeds.iter().filter(|_| id == FIRST)).cloned().collect()
+    }
+
+    /// Whether the catalogue wants a replica of this data shard here.
+    pub fn is_wanted(&self, id: ShardId) -> bool {
+        self.me().is_ok_and(|me| self.catalogue().layout.shard(id).is_some_and(|entry| entry.wants(&me.name)))
+    }
+
+    /// Hands a shard that this node leads over to the named one, if that has caught up.
+    pub async fn hand_over(&self, id: ShardId, to: &str) {
+        let Some(shard) = self.replica(id) else { return };
+        let membership = shard.replica.membership();
+        let is_fit = |follower: &quorate_raft::Follower| {
+            follower.name == to
+                && membership.is_voter(follower.id)
+                && follower.report.is_some_and(|report| !report.drained)
+                && follower.lag_entries <= quorate_raft::LAG_ENTRIES_MAX
+        };
+        if let Some(follower) = shard.replica.followers().into_iter().find(is_fit) {
+            shard.replica.hand_over_to(follower.id, HAND_OVER_TIMEOUT).await;
+        }
+    }
+
+    /// [`Self::hand_over`] on the node `from`.
+    pub(in crate::cluster) async fn ask_to_hand_over(&self, id: ShardId, from: &str, to: &str) {
+        if self.me().is_ok_and(|me| me.name == from) {
+            return self.hand_over(id, to).await;
+        }
+        if let Some(node) = self.catalogue().layout.node(from)
+            && let Err(why) = self.0.links.hand_over(&node.peer_addr, self.request(id, vec![to.into()])).await
+        {
+            tracing::info!(shard = id, "failed to move the leadership from {from} to {to}: {why}");
+        }
+    }
+
+    /// The leader that a local replica follows.
+    fn followed(&self, shard: &Shard) -> Option<Host> {
+        let quorate_raft::Member { id, peer } = shard.other_leader()?;
+        let id = if shard.id() == FIRST { id } else { self.catalogue().layout.node(&peer.name)?.id };
+        Some(Host {
+            id,
+            name: peer.name,
+            peer_addr: peer.peer_addr,
+            client_addr: peer.client_addr,
+            leads: true,
+        })
+    }
+}
+
+/// The nodes that hold a shard, or are to.
+pub fn hosts(layout: &Layout, id: ShardId) -> impl Iterator<Item = &NodeEntry> {
+    let entry = layout.shard(id);
+    layout.nodes.iter().filter(move |node| match entry {
+        Some(entry) => entry.uses(&node.name),
+        None => id == FIRST && !node.is_data_node,
+    })
+}

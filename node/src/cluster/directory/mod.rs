@@ -1,0 +1,292 @@
+//! What a node knows of the whole cluster: the newest catalogue that it has seen, and its own replicas.
+//!
+//! The catalogue comes from the state of a local replica, or from the leader of shard 0, to which every node
+//! reports (`report`). That leader changes the layout (`edit`, `admin`) and waits for changes to spread
+//! (`applied`). A data shard's leader copies the catalogue into its shard (`sync`). `leaders` finds shards of
+//! which the node has no replica, and `placements` reaches the namespaces in them.
+//!
+//! A cluster that has never had a data shard or a data node is at revision 0, and nothing is sent.
+
+mod admin;
+mod applied;
+mod edit;
+mod error;
+mod leaders;
+mod placements;
+mod report;
+mod sync;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use prost::Message as _;
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::command::Layout;
+use quorate_machine::read;
+use quorate_raft::directory::{Links, ShardRequest};
+use quorate_raft::peers::Me;
+use quorate_raft::service::PeerApi;
+use quorate_raft::transport::Transport;
+use quorate_simpoint::{Bug, planted};
+use quorate_storage::identity::DATA_NODE;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::config::Sharding;
+use crate::shards::error::Unavailable;
+use crate::shards::{FIRST, Shard, ShardId};
+
+pub(super) use edit::entry_of;
+pub use edit::peer_of;
+pub use error::CatalogueError;
+pub use leaders::{Host, hosts};
+pub(super) use report::Heard;
+
+/// What a [`Directory`] works with.
+pub struct Setup {
+    /// The node's settings.
+    pub settings: Sharding,
+    /// Peer addresses that the node was started with.
+    pub seeds: Vec<String>,
+    /// Opens connections to other nodes.
+    pub transport: Arc<dyn Transport>,
+    /// Knows whether the node is drained.
+    pub peer_api: PeerApi,
+    /// Disk space above the reserve.
+    pub free_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// The wall clock.
+    pub wall_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+/// See the module. Clones share it.
+#[derive(Clone)]
+pub struct Directory(Arc<Inner>);
+
+struct Inner {
+    setup: Setup,
+    links: Links,
+    /// The node's identity in shard 0, which is its identity in the cluster.
+    me: OnceLock<Me>,
+    replicas: RwLock<BTreeMap<ShardId, Shard>>,
+    known: watch::Sender<Arc<Catalogue>>,
+    /// A revision of the catalogue, as it is sent.
+    encoded: Mutex<(u64, Bytes)>,
+    started: Instant,
+    /// When the leader of shard 0 last said that `known` is current.
+    confirmed: watch::Sender<Option<Instant>>,
+    is_caught_up: AtomicBool,
+    /// Signals that this node's report has news.
+    news: watch::Sender<()>,
+    /// On the leader of shard 0: the last report of each node.
+    heard: watch::Sender<BTreeMap<String, Heard>>,
+    leaders: leaders::Cache,
+    /// Held while the layout is changed.
+    editing: tokio::sync::Mutex<()>,
+    /// Held while a namespace is placed.
+    placing: tokio::sync::Mutex<()>,
+    /// Since when a revocation has been waiting for a shard.
+    revoking_since: Mutex<Option<Instant>>,
+}
+
+impl Directory {
+    /// A directory that knows nothing yet.
+    pub fn new(setup: Setup) -> Self {
+        Self(Arc::new(Inner {
+            links: Links::new(setup.transport.clone()),
+            setup,
+            me: OnceLock::new(),
+            replicas: RwLock::default(),
+            known: watch::Sender::default(),
+            encoded: Mutex::default(),
+            started: Instant::now(),
+            confirmed: watch::Sender::default(),
+            is_caught_up: AtomicBool::new(false),
+            news: watch::Sender::default(),
+            heard: watch::Sender::default(),
+            leaders: leaders::Cache::default(),
+            editing: tokio::sync::Mutex::default(),
+            placing: tokio::sync::Mutex::default(),
+            revoking_since: Mutex::default(),
+        }))
+    }
+
+    /// From now on the node is part of a cluster.
+    pub fn set_identity(&self, me: Me) {
+        let _ = self.0.me.set(me);
+    }
+
+    /// The node's identity in the cluster.
+    pub fn me(&self) -> Result<&Me, Unavailable> {
+        self.0.me.get().ok_or(Unavailable::Forming)
+    }
+
+    /// Whether the node is part of a cluster without being a member of shard 0.
+    pub fn is_data_node(&self) -> bool {
+        self.me().is_ok_and(|me| me.joined_at == DATA_NODE)
+    }
+
+    /// The node's settings.
+    pub fn settings(&self) -> &Sharding {
+        &self.0.setup.settings
+    }
+
+    /// The node's side of the peer API.
+    pub fn peer_api(&self) -> &PeerApi {
+        &self.0.setup.peer_api
+    }
+
+    /// Registers a running replica, and takes its catalogue if that is newer.
+    pub fn add(&self, shard: Shard) {
+        self.adopt_from(&shard);
+        self.0.replicas.write().insert(shard.id(), shard);
+        self.0.news.send_replace(());
+    }
+
+    /// Forgets a replica that stops.
+    pub fn remove(&self, shard: ShardId) {
+        self.0.replicas.write().remove(&shard);
+        self.0.news.send_replace(());
+    }
+
+    /// All running replicas, by shard.
+    pub fn replicas(&self) -> Vec<Shard> {
+        self.0.replicas.read().values().cloned().collect()
+    }
+
+    /// The local replica of a shard, if it belongs to the Raft group that the catalogue names.
+    pub fn replica(&self, id: ShardId) -> Option<Shard> {
+        let shard = self.0.replicas.read().get(&id).cloned()?;
+        is_listed(&self.catalogue(), &shard).then_some(shard)
+    }
+
+    /// The newest catalogue that the node has seen.
+    pub fn catalogue(&self) -> Arc<Catalogue> {
+        self.0.known.borrow().clone()
+    }
+
+    /// The same, and at least as new as this replica's copy.
+    pub fn catalogue_with(&self, shard: &Shard) -> Arc<Catalogue> {
+        if shard.id() == FIRST || !planted(Bug::OlderCatalogueApplied) {
+            self.adopt_from(shard);
+        }
+        self.catalogue()
+    }
+
+    /// The layout. Before there is one, it lists the members of shard 0.
+    pub fn layout(&self) -> Layout {
+        let catalogue = self.catalogue();
+        match self.replica(FIRST).filter(|_| catalogue.revision == 0) {
+            Some(first) => self.described(&first, Layout::default()),
+            None => catalogue.layout.clone(),
+        }
+    }
+
+    /// Sees every newer catalogue.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Catalogue>> {
+        self.0.known.subscribe()
+    }
+
+    /// The catalogue's revision and its encoding.
+    pub fn encoded(&self) -> (u64, Bytes) {
+        let (catalogue, mut encoded) = (self.catalogue(), self.0.encoded.lock());
+        if encoded.0 < catalogue.revision {
+            *encoded = (catalogue.revision, catalogue.encode_to_vec().into());
+        }
+        encoded.clone()
+    }
+
+    /// How long ago the catalogue was known to be current. Counts from the node's start at most.
+    pub fn age(&self) -> Duration {
+        let confirmed = *self.0.confirmed.borrow();
+        confirmed.unwrap_or(self.0.started).elapsed()
+    }
+
+    /// Whether data shards have to refuse requests, because revocations may not have arrived.
+    pub fn is_outdated(&self) -> bool {
+        self.settings().catalogue_max_age.is_some_and(|limit| !self.is_confirmed_within(limit))
+    }
+
+    /// Whether the catalogue was known to be current within this time.
+    pub fn is_confirmed_within(&self, limit: Duration) -> bool {
+        let confirmed = *self.0.confirmed.borrow();
+        confirmed.is_some_and(|at| at.elapsed() <= limit)
+    }
+
+    /// Whether the node's replicas have what was committed when it started.
+    pub fn is_caught_up(&self) -> bool {
+        self.0.is_caught_up.load(Ordering::Relaxed)
+    }
+
+    /// See [`Self::is_caught_up`].
+    pub fn mark_caught_up(&self) {
+        self.0.is_caught_up.store(true, Ordering::Relaxed);
+        self.0.news.send_replace(());
+    }
+
+    /// The replicated time of some local replica, or else the wall clock.
+    pub fn now_ms(&self) -> u64 {
+        let time = self.0.replicas.read().values().next().map(|shard| shard.time.clone());
+        time.map_or_else(&self.0.setup.wall_ms, |time| time.likely_ms())
+    }
+
+    /// Whether a replica holds another cluster's data, which a reused data directory can contain.
+    pub fn is_foreign(&self, shard: &Shard) -> bool {
+        !is_listed(&self.catalogue(), shard)
+            && read::layout(&shard.state().read())
+                .is_ok_and(|layout| !layout.cluster_id.is_empty() && !self.is_cluster(&layout.cluster_id))
+    }
+
+    /// Whether this is the id of the node's cluster.
+    pub fn is_cluster(&self, cluster_id: &[u8]) -> bool {
+        self.me().is_ok_and(|me| me.cluster_id == cluster_id)
+    }
+
+    fn cluster_id(&self) -> Bytes {
+        self.me().map(|me| Bytes::copy_from_slice(&me.cluster_id)).unwrap_or_default()
+    }
+
+    fn request(&self, shard: ShardId, names: Vec<String>) -> ShardRequest {
+        ShardRequest { cluster_id: self.cluster_id(), shard, names }
+    }
+
+    /// Takes the newest catalogue among the local replicas.
+    fn refresh(&self) -> Arc<Catalogue> {
+        self.replicas().iter().for_each(|shard| drop(self.catalogue_with(shard)));
+        self.catalogue()
+    }
+
+    /// A state that cannot be read ends its replica, so errors are ignored here.
+    fn adopt_from(&self, shard: &Shard) {
+        let (revision, state) = (self.catalogue().revision, shard.state().read());
+        if read::catalogue_progress(&state).is_ok_and(|copy| copy.is_whole() && copy.complete > revision)
+            && read::layout(&state).is_ok_and(|layout| self.is_cluster(&layout.cluster_id))
+            && let Ok(catalogue) = read::catalogue(&state)
+        {
+            drop(state);
+            self.adopt(catalogue);
+        }
+    }
+
+    fn adopt(&self, catalogue: Catalogue) {
+        let is_new = self.0.known.send_if_modified(|known| {
+            let is_new = catalogue.revision > known.revision;
+            if is_new {
+                *known = Arc::new(catalogue);
+            }
+            is_new
+        });
+        if is_new {
+            self.0.news.send_replace(());
+        }
+    }
+}
+
+/// Whether a replica belongs to the Raft group that the catalogue names for its shard.
+pub fn is_listed(catalogue: &Catalogue, shard: &Shard) -> bool {
+    let me = shard.replica.me();
+    me.shard == FIRST || catalogue.layout.shard(me.shard).is_some_and(|it| it.cluster_id == me.cluster_id[..])
+}

@@ -1,0 +1,129 @@
+//! Namespaces in data shards: choosing a shard, asking what they hold, and completing their deletion.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use quorate_machine::command::{ClosePlacement, Floor, Layout, Op, Placement, ShardEntry};
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::store::Read;
+use quorate_raft::directory::NamespaceUsage;
+use tokio::time::timeout;
+
+use super::edit::propose;
+use super::{CatalogueError, Directory};
+use crate::cluster::planner::View;
+use crate::shards::{Shard, ShardId};
+
+/// How long a request waits for a new shard.
+const FORM_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long it waits for the nodes' first reports, which carry their zones.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Directory {
+    /// An active data shard for a new namespace. No other is chosen until the guard is dropped.
+    pub async fn choose_shard(&self) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
+        let chosen = async {
+            let placing = self.0.placing.lock().await;
+            let (nodes, mut heard) = (self.edit(|layout| Ok(layout.nodes.clone())).await?, self.heard());
+            drop(
+                timeout(
+                    REPORTS_TIMEOUT,
+                    heard.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name))),
+                )
+                .await,
+            );
+            let id = self.edit(|layout| self.find_or_add_shard(layout)).await?;
+            let is_forming = |layout: &Layout| layout.shard(id).is_some_and(|entry| !entry.is_active);
+            drop(self.subscribe().wait_for(|known| !is_forming(&known.layout)).await);
+            match self.catalogue().layout.shard(id) {
+                Some(_) => Ok((id, placing)),
+                None => Err(CatalogueError::Busy("a new data shard failed to form".into())),
+            }
+        };
+        let late = |_| CatalogueError::Busy("a new data shard is still forming".into());
+        timeout(FORM_TIMEOUT, chosen).await.map_err(late)?
+    }
+
+    fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
+        let (catalogue, view) = (self.refresh(), View::reported(self, layout, None));
+        let namespaces =
+            |id: ShardId| catalogue.placements.iter().filter(|it| it.shards.contains(&id)).count();
+        let usable =
+            layout.shards.iter().filter(|entry| !entry.has_served() || view.leader(entry.id).is_some());
+        let emptiest = usable.map(|entry| (namespaces(entry.id), entry.id)).min();
+        let nodes = layout.nodes.iter().filter(|node| !node.is_leaving).count();
+        let may_add = layout.shards.len() < nodes * self.settings().shards_per_node;
+        match (emptiest, view.place(layout).filter(|_| may_add)) {
+            (Some((0, id)), _) | (Some((_, id)), None) => Ok(id),
+            (_, Some(nodes)) => {
+                layout.last_shard += 1;
+                tracing::info!(shard = layout.last_shard, "creating a data shard on {}", nodes.join(", "));
+                layout.shards.push(ShardEntry { id: layout.last_shard, nodes, ..ShardEntry::default() });
+                Ok(layout.last_shard)
+            }
+            (None, None) => {
+                Err(CatalogueError::Busy("too few nodes are up and have space for a data shard".into()))
+            }
+        }
+    }
+
+    /// What these namespaces of a data shard hold, from its leader. `None` if it does not answer.
+    pub async fn usage(&self, id: ShardId, names: Vec<String>) -> Option<Vec<NamespaceUsage>> {
+        if self.replica(id).is_some_and(|shard| shard.leads()) {
+            return self.local_usage(id, &names).await;
+        }
+        let leader = self.find_host(id).await?;
+        self.0.links.usage(&leader.peer_addr, self.request(id, names)).await.ok()
+    }
+
+    /// The same of a shard that this node leads.
+    pub async fn local_usage(&self, id: ShardId, names: &[String]) -> Option<Vec<NamespaceUsage>> {
+        let shard = self.replica(id)?;
+        let found = shard.read(|state| names.iter().map(|name| usage_of(state, name).ok()).collect()).await;
+        found.ok()?.0
+    }
+
+    /// Records whether its shard has deleted a closing namespace. Does nothing before the shard has tried.
+    pub async fn close_placement(&self, first: &Shard, placement: &Placement) -> Option<()> {
+        let Placement { name, revision, shards, .. } = placement.clone();
+        let usage = self.usage(*shards.first()?, vec![name.clone()]).await?.pop();
+        let usage = usage.filter(|usage| usage.revision == revision)?;
+        let floor =
+            Floor { position: usage.last_position, token: usage.last_token, version: usage.last_version };
+        let command = ClosePlacement { name, revision, ended_at: (!usage.exists).then_some(floor) };
+        propose(first, Op::ClosePlacement(command)).await.ok()?;
+        self.catalogue_with(first);
+        Some(())
+    }
+
+    /// A data shard's part of a backup, from its leader, which is another node.
+    pub async fn backup_of(&self, id: ShardId) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
+        let leader = self.find_host(id).await.filter(|host| host.leads).ok_or("it has no leader")?;
+        self.0.links.backup(&leader.peer_addr, self.request(id, Vec::new())).await
+    }
+}
+
+fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> {
+    let revision = read::placement(state, name)?.map_or(0, |placement| placement.revision);
+    let known = NamespaceUsage { name: name.into(), revision, ..NamespaceUsage::default() };
+    match read::namespace(state, name) {
+        Ok(info) => Ok(NamespaceUsage {
+            exists: true,
+            queues: info.queues,
+            subscriptions: info.subscriptions,
+            consumers: info.consumers,
+            producers: info.producers,
+            keys: info.keys,
+            kv_bytes: info.kv_bytes,
+            idempotency_keys: info.idempotency_keys,
+            bytes: info.bytes,
+            ..known
+        }),
+        Err(ReadError::Refused(_)) => {
+            let Floor { position, token, version } = read::namespace_floor(state, name)?;
+            Ok(NamespaceUsage { last_position: position, last_token: token, last_version: version, ..known })
+        }
+        Err(e) => Err(e),
+    }
+}

@@ -1,0 +1,215 @@
+//! Every node reports its replicas to the leader of shard 0, and learns in return whether its catalogue is
+//! current. The leader holds its answer back while there is no news, so a change arrives at once.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::read;
+use quorate_raft::Fatal;
+use quorate_raft::directory::{NodeReport, REPORT_INTERVAL, ReplicaReport, ReportResponse};
+use quorate_raft::peers::Me;
+use quorate_raft::types::{Peer, peer_to_wire};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Directory;
+use crate::cluster::wanted::Wanted;
+use crate::shards::{FIRST, Shard};
+
+/// The pause after a report that reached no leader, and between looks where none is sent.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A node counts as up for this long after a report.
+const UP_FOR: Duration = Duration::from_secs(3);
+
+/// A node's last report.
+#[derive(Clone)]
+pub(in crate::cluster) struct Heard {
+    pub(in crate::cluster) report: NodeReport,
+    pub(in crate::cluster) at: Instant,
+}
+
+impl Heard {
+    pub(in crate::cluster) fn is_up(&self) -> bool {
+        self.at.elapsed() <= UP_FOR
+    }
+}
+
+impl Directory {
+    /// Reports until this data node learns that it was removed. Members of shard 0 learn that from its
+    /// membership.
+    pub async fn keep_reporting(&self, me: &Me) -> Fatal {
+        let (mut news, mut hint, mut turn) = (self.0.news.subscribe(), None, 0);
+        loop {
+            let revision = self.refresh().revision;
+            news.mark_unchanged();
+            if revision == 0 && !self.is_data_node() {
+                let _ = timeout(PAUSE, news.changed()).await;
+                continue;
+            }
+            if self.leading().is_some() {
+                self.record(self.own_report(me));
+                self.0.confirmed.send_replace(Some(Instant::now()));
+                let _ = timeout(REPORT_INTERVAL, news.changed()).await;
+                continue;
+            }
+            turn += 1;
+            let hinted = hint.take();
+            let is_hinted = hinted.is_some();
+            let Some(addr) = self.local_leader_addr().or(hinted).or_else(|| self.candidate(turn)) else {
+                sleep(PAUSE).await;
+                continue;
+            };
+            let answer = tokio::select! {
+                biased;
+                answer = self.0.links.report(&addr, self.own_report(me)) => answer.unwrap_or_default(),
+                _ = news.changed() => {
+                    hint = Some(addr);
+                    continue;
+                }
+            };
+            if answer.removed && self.is_data_node() {
+                return Fatal::Removed { name: me.name.clone(), id: me.node_id };
+            }
+            if answer.revision > 0 && self.catch_up(&addr, answer.revision).await {
+                self.0.confirmed.send_replace(Some(Instant::now()));
+                hint = Some(addr);
+                continue;
+            }
+            hint = Some(answer.leader_addr).filter(|addr| !addr.is_empty());
+            if hint.is_none() || is_hinted {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Takes another node's report, and answers when there is news or after [`REPORT_INTERVAL`].
+    pub async fn hear(&self, report: NodeReport) -> ReportResponse {
+        let elsewhere = || ReportResponse {
+            leader_addr: self.local_leader_addr().unwrap_or_default(),
+            ..Default::default()
+        };
+        let Some(first) = self.leading() else { return elsewhere() };
+        let (node, revision) = (report.node.clone().unwrap_or_default(), report.revision);
+        let catalogue = self.catalogue_with(&first);
+        if catalogue.layout.node(&node.name).is_none_or(|known| known.id != node.id) {
+            // Only a linearizable read can tell that a node is gone.
+            let is_gone = |state: &quorate_storage::state::StateReader<'_>| {
+                read::catalogue_progress(state).is_ok_and(|it| it.begun > 0 && !it.is_recovering)
+                    && read::layout(state).is_ok_and(|it| it.nodes.iter().all(|known| known.id != node.id))
+            };
+            let removed = first.read(is_gone).await.is_ok_and(|(is_gone, _)| is_gone);
+            if removed {
+                return ReportResponse { removed, ..Default::default() };
+            }
+        }
+        if self.record(report) {
+            let mut known = self.subscribe();
+            drop(timeout(REPORT_INTERVAL, known.wait_for(|known| known.revision > revision)).await);
+        }
+        match self.leading() {
+            Some(first) => {
+                ReportResponse { revision: self.catalogue_with(&first).revision, ..Default::default() }
+            }
+            None => elsewhere(),
+        }
+    }
+
+    /// Waits briefly for the leader's confirmation, unless there was a recent one.
+    pub async fn await_current(&self) {
+        let limit = REPORT_INTERVAL * 3 / 2;
+        // In a long outage, waiting would only delay every rejection.
+        if !self.is_confirmed_within(limit) && self.age() < 2 * UP_FOR {
+            let _ = timeout(limit, self.0.confirmed.subscribe().changed()).await;
+        }
+    }
+
+    /// Shard 0, if this node leads it and hears from a majority.
+    pub(in crate::cluster) fn leading(&self) -> Option<Shard> {
+        self.replica(FIRST).filter(|first| first.leads() && first.replica.is_in_touch())
+    }
+
+    /// The last report of each node, on the leader of shard 0.
+    pub(in crate::cluster) fn heard(
+        &self,
+    ) -> tokio::sync::watch::Receiver<std::collections::BTreeMap<String, Heard>> {
+        self.0.heard.subscribe()
+    }
+
+    /// Fetches the catalogue from a node that has `revision`, unless this one has it too.
+    pub(in crate::cluster) async fn catch_up(&self, addr: &str, revision: u64) -> bool {
+        if self.refresh().revision >= revision {
+            return true;
+        }
+        let fetched = self.0.links.fetch(addr, self.cluster_id()).await;
+        match fetched.and_then(|bytes| Catalogue::decode(bytes).map_err(|e| e.to_string())) {
+            Ok(catalogue) => self.adopt(catalogue),
+            Err(why) => tracing::debug!("failed to fetch the catalogue from {addr}: {why}"),
+        }
+        self.catalogue().revision >= revision
+    }
+
+    /// Returns whether the node was up before.
+    fn record(&self, report: NodeReport) -> bool {
+        let name = report.node.as_ref().map(|node| node.name.clone()).unwrap_or_default();
+        let (catalogue, mut was_up) = (self.catalogue(), false);
+        self.0.heard.send_modify(|all| {
+            all.retain(|name, heard| heard.is_up() || catalogue.layout.node(name).is_some());
+            was_up = all.insert(name, Heard { report, at: Instant::now() }).is_some_and(|last| last.is_up());
+        });
+        was_up
+    }
+
+    fn own_report(&self, me: &Me) -> NodeReport {
+        let replicas = self.replicas();
+        let peer = Peer {
+            name: me.name.clone(),
+            incarnation: me.incarnation,
+            peer_addr: me.place.peer_addr.clone(),
+            client_addr: me.place.client_addr.clone(),
+            versions: me.versions,
+        };
+        let data_shards = replicas.iter().filter(|shard| shard.id() != FIRST && !self.is_foreign(shard));
+        NodeReport {
+            cluster_id: self.cluster_id(),
+            node: Some(peer_to_wire(me.node_id, &peer)),
+            zone: self.settings().zone.clone(),
+            revision: self.catalogue().revision,
+            free_bytes: (self.0.setup.free_bytes)(),
+            can_lead: self.is_caught_up()
+                && !self.peer_api().is_drained()
+                && replicas.iter().all(|shard| shard.replica.may_lead()),
+            replicas: data_shards.map(replica_report).collect(),
+        }
+    }
+
+    /// The peer address of shard 0's leader, if the local replica knows of another one.
+    fn local_leader_addr(&self) -> Option<String> {
+        self.replica(FIRST)?.other_leader().map(|leader| leader.peer.peer_addr)
+    }
+
+    /// A data node asks the members of shard 0 in turn.
+    fn candidate(&self, turn: usize) -> Option<String> {
+        let all = self.seeds(FIRST);
+        all.get(turn % all.len().max(1)).cloned().filter(|_| self.is_data_node())
+    }
+}
+
+pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
+    let leadership = shard.leadership.borrow().clone();
+    let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
+    let settled_at = || {
+        let membership = shard.replica.membership();
+        Wanted::of(&shard.replica, &membership)
+            .filter(|wanted| wanted.is_met(&membership))
+            .map(|it| it.revision)
+    };
+    ReplicaReport {
+        shard: shard.id(),
+        cluster_id: Bytes::copy_from_slice(&shard.replica.me().cluster_id),
+        revision,
+        leads_in: if leadership.mine { leadership.term } else { 0 },
+        settled_at: leadership.mine.then(settled_at).flatten().unwrap_or(0),
+        bytes: shard.replica.log().bytes() + shard.state().quota().used_bytes,
+    }
+}

@@ -1,0 +1,100 @@
+//! A data shard's leader copies its node's catalogue into the shard's log, and serves nothing newer than that
+//! copy. Applying a command reads users, so they have to be in the shard's own state.
+
+use std::time::Duration;
+
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::command::{BeginEpoch, Op, RaiseVersion};
+use quorate_machine::read;
+use quorate_raft::directory::ReplicaReport;
+use quorate_simpoint::{Bug, buggify, planted};
+use tokio::time::{Instant, sleep};
+
+use super::edit::propose;
+use super::report::replica_report;
+use super::{CatalogueError, Directory, is_listed};
+use crate::shards::Shard;
+use crate::shards::error::Unavailable;
+
+/// How often a leader looks for news of its membership, or retries.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a request waits for the copy.
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
+const COPY_POLL: Duration = Duration::from_millis(2);
+
+impl Directory {
+    /// Keeps a data shard's copy current while this node leads it, and signals news for the report.
+    pub async fn keep_copy(self, shard: Shard) {
+        let (mut known, mut leadership) = (self.subscribe(), shard.leadership.clone());
+        let mut reported = ReplicaReport::default();
+        loop {
+            known.mark_unchanged();
+            leadership.mark_unchanged();
+            let (catalogue, leads) = (self.catalogue_with(&shard), shard.leads());
+            let mut is_busy = false;
+            if leads && is_listed(&catalogue, &shard) {
+                let synced = self.sync(&shard, &catalogue).await;
+                is_busy =
+                    synced.inspect_err(|e| tracing::debug!("failed to copy the catalogue: {e:?}")).is_err();
+            }
+            let report = ReplicaReport { bytes: 0, ..replica_report(&shard) };
+            is_busy |= leads && report.settled_at == 0;
+            if std::mem::replace(&mut reported, report) != reported {
+                self.0.news.send_replace(());
+            }
+            tokio::select! {
+                biased;
+                _ = known.changed() => {}
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = sleep(LOOK_INTERVAL), if is_busy => {}
+            }
+        }
+    }
+
+    /// Returns when this node leads the data shard, and its copy has reached `revision`.
+    pub async fn await_copy(&self, shard: &Shard, revision: u64) -> Result<(), Unavailable> {
+        let deadline = Instant::now() + COPY_TIMEOUT;
+        loop {
+            shard.await_leader().await?;
+            let copy = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
+            if copy >= revision || planted(Bug::ServesBeforeSync) {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(Unavailable::NoQuorum);
+            }
+            sleep(COPY_POLL).await;
+        }
+    }
+
+    async fn sync(&self, shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+        let seen = read::catalogue_progress(&shard.state().read())?;
+        let is_older = seen.begun > catalogue.revision && !planted(Bug::OlderCatalogueApplied);
+        if seen.complete != catalogue.revision && !is_older {
+            if buggify("node/sync/late") {
+                sleep(LOOK_INTERVAL).await;
+            }
+            if seen.begun == 0 && catalogue.layout.shard(shard.id()).is_some_and(|entry| entry.was_lost) {
+                // Clients may still hold positions and tokens of the lost group.
+                let numbers_from = read::numbers_after_loss(&shard.state().read(), shard.replica.wall_ms())?;
+                propose(shard, Op::BeginEpoch(BeginEpoch { numbers_from })).await?;
+            }
+            copy_into(shard, catalogue).await?;
+        }
+        let to = catalogue.layout.version;
+        if shard.replica.active_version() < to {
+            propose(shard, Op::RaiseVersion(RaiseVersion { to })).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Proposes the difference between a shard's copy and `catalogue`.
+pub(super) async fn copy_into(shard: &Shard, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+    let ((progress, copy), _) =
+        shard.read(|state| (read::catalogue_progress(state), read::catalogue(state))).await?;
+    for step in catalogue.sync(&copy?, shard.id(), progress?.steps) {
+        propose(shard, Op::SyncCatalogue(step)).await?;
+    }
+    Ok(())
+}

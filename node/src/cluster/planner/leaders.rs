@@ -1,0 +1,79 @@
+//! Evens out leader counts. A leadership can only go to a node with a replica, so a busy node may have to
+//! pass one to a neighbour, which passes another one on.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_machine::command::Layout;
+
+use super::{Move, View, WEIGHT};
+use crate::shards::FIRST;
+
+impl View {
+    /// The next hand-overs: at most one for each shard.
+    pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
+        let (mut loads, mut all) = (self.leader_loads(layout), Vec::new());
+        if layout.is_paused {
+            return all;
+        }
+        loop {
+            let mut busiest: Vec<&str> = loads.keys().copied().collect();
+            busiest.sort_by_key(|name| std::cmp::Reverse(loads[name]));
+            let Some(mut chain) = busiest.into_iter().find_map(|from| self.chain(layout, &loads, from, &all))
+            else {
+                break;
+            };
+            for step in &chain {
+                loads.get_mut(step.to.as_str()).into_iter().for_each(|load| *load += WEIGHT);
+            }
+            for step in &chain {
+                loads.get_mut(step.from.as_str()).into_iter().for_each(|load| *load -= WEIGHT);
+            }
+            all.append(&mut chain);
+        }
+        all
+    }
+
+    pub(super) fn leader_loads<'a>(&self, layout: &'a Layout) -> BTreeMap<&'a str, usize> {
+        let mut loads: BTreeMap<&str, usize> =
+            layout.nodes.iter().map(|node| (node.name.as_str(), 0)).collect();
+        for (id, shard) in &self.shards {
+            loads
+                .get_mut(shard.leader.as_str())
+                .into_iter()
+                .for_each(|load| *load += if *id == FIRST { 1 } else { WEIGHT });
+        }
+        loads
+    }
+
+    /// The shortest chain of hand-overs from a node to one that has at least two leaderships fewer.
+    fn chain(
+        &self,
+        layout: &Layout,
+        loads: &BTreeMap<&str, usize>,
+        start: &str,
+        taken: &[Move],
+    ) -> Option<Vec<Move>> {
+        let may_lead =
+            |name: &&String| self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving);
+        let (mut seen, mut open) = (vec![start], VecDeque::from([(start, Vec::new())]));
+        while let Some((from, chain)) = open.pop_front() {
+            if loads.get(from)? + WEIGHT < loads[start] {
+                return Some(chain);
+            }
+            let led = layout.shards.iter().filter(|entry| self.leader(entry.id) == Some(from));
+            for entry in led
+                .filter(|it| it.is_active && !it.is_moving() && taken.iter().all(|step| step.shard != it.id))
+            {
+                for to in entry.nodes.iter().filter(may_lead) {
+                    if !seen.contains(&to.as_str()) {
+                        let step =
+                            Move { shard: entry.id, from: from.into(), to: to.clone(), is_leadership: true };
+                        seen.push(to);
+                        open.push_back((to, [chain.clone(), vec![step]].concat()));
+                    }
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,126 @@
+//! Decides where the replicas and leaders of data shards are. It runs on the leader of shard 0 (`task`).
+//!
+//! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the planner
+//! replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from holding a majority,
+//! evens out replica counts (`replicas`), and then leader counts (`leaders`). It never moves shard 0.
+
+mod leaders;
+mod replicas;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use quorate_machine::command::{Layout, ShardEntry};
+
+use crate::shards::ShardId;
+
+pub use task::keep_planning;
+
+/// A replica or leadership of a data shard weighs this much, and one of shard 0 weighs 1. Counts then differ
+/// by at most one, with or without shard 0.
+const WEIGHT: usize = 2;
+
+/// A plan is cut off after about this many moves, which bounds the work for one request.
+const PLANNED_MAX: usize = 100;
+
+/// What is known of the nodes and shards besides the layout.
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    /// The nodes of the layout.
+    pub nodes: BTreeMap<String, NodeView>,
+    /// The shards that have a leader, including shard 0.
+    pub shards: BTreeMap<ShardId, ShardView>,
+    /// The voters that a data shard should have.
+    pub replicas: usize,
+}
+
+/// A node's condition.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeView {
+    /// It answers.
+    pub is_up: bool,
+    /// It has been silent for so long that its replicas are replaced.
+    pub is_lost: bool,
+    /// It may be given leaderships.
+    pub can_lead: bool,
+    /// Disk space above its reserve.
+    pub free_bytes: u64,
+}
+
+/// A shard, as its leader reports it.
+#[derive(Clone, Debug, Default)]
+pub struct ShardView {
+    /// The node that leads it.
+    pub leader: String,
+    /// The disk space that a new replica needs.
+    pub bytes: u64,
+}
+
+/// A replica or a leadership changes nodes. A shard that grows has no `from`, and one that shrinks no `to`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The shard.
+    pub shard: ShardId,
+    /// The node that loses it.
+    pub from: String,
+    /// The node that gains it.
+    pub to: String,
+    /// Only the leadership moves.
+    pub is_leadership: bool,
+}
+
+impl View {
+    /// The node that leads a shard.
+    pub fn leader(&self, id: ShardId) -> Option<&str> {
+        self.shards.get(&id).map(|shard| shard.leader.as_str())
+    }
+
+    /// The moves that would follow those under way if nothing failed and balancing were on.
+    pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
+        let mut all = Vec::new();
+        layout.is_paused = false;
+        loop {
+            layout.shards.iter_mut().for_each(|entry| self.complete(entry));
+            let mut next = self.start_moves(&mut layout);
+            if next.is_empty() {
+                next = self.hand_overs(&layout);
+                for step in &next {
+                    self.shards.entry(step.shard).or_default().leader.clone_from(&step.to);
+                }
+            }
+            if next.is_empty() || all.len() >= PLANNED_MAX {
+                return all;
+            }
+            all.append(&mut next);
+        }
+    }
+
+    /// Pretends that a shard's move has ended.
+    fn complete(&mut self, entry: &mut ShardEntry) {
+        (entry.from, entry.to) = Default::default();
+        if let Some(shard) = self.shards.get_mut(&entry.id).filter(|shard| !entry.wants(&shard.leader)) {
+            shard.leader = entry.nodes.first().cloned().unwrap_or_default();
+        }
+    }
+
+    fn node(&self, name: &str) -> NodeView {
+        self.nodes.get(name).copied().unwrap_or_else(|| NodeView { is_lost: true, ..NodeView::default() })
+    }
+}
+
+/// Changes the wanted nodes of a shard. Either name may be empty.
+pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
+    entry.nodes.retain(|name| name != from);
+    entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));
+    if !entry.is_moving() {
+        (entry.from, entry.to) = (from.into(), to.into());
+    } else if entry.to == from {
+        // The move is redirected, or turned back.
+        if entry.from == to {
+            entry.from = from.into();
+        }
+        entry.to = to.into();
+    }
+}

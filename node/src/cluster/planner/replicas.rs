@@ -1,0 +1,219 @@
+//! Chooses the nodes of a new shard, and the next moves of replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+use quorate_simpoint::{Bug, planted};
+
+use super::{Move, View, WEIGHT, replace};
+use crate::config::REPLICAS_PER_NODE_MAX;
+use crate::shards::ShardId;
+
+/// Fewer zones cannot keep a majority out of each.
+const ZONES_MIN: usize = 3;
+
+/// One pass over the shards.
+struct Round<'a> {
+    view: &'a View,
+    /// The nodes that are neither lost nor leaving.
+    staying: BTreeMap<String, NodeEntry>,
+    /// The zones of the nodes that are not lost. Empty unless those that stay are in enough zones.
+    zones: BTreeMap<String, String>,
+    loads: BTreeMap<String, usize>,
+    /// The nodes that send or receive a replica.
+    busy: BTreeSet<String>,
+    started: Vec<Move>,
+}
+
+impl View {
+    /// The nodes of a new shard, its founder first. `None` if less than a majority of them could be found.
+    pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
+        let mut round = Round::new(self, layout);
+        round.busy.clear();
+        let (size, mut entry) = (self.replicas.min(round.staying.len()), ShardEntry::default());
+        while entry.nodes.len() < size
+            && let Some(next) = round.targets(&entry, "").into_iter().next()
+        {
+            entry.nodes.push(next);
+        }
+        let leaders = self.leader_loads(layout);
+        entry.nodes.sort_by_key(|name| (!self.node(name).can_lead, leaders.get(name.as_str()).copied()));
+        (entry.nodes.len() > size / 2).then_some(entry.nodes)
+    }
+
+    /// Starts the next moves in `layout`: at most one for each shard and node.
+    pub fn start_moves(&self, layout: &mut Layout) -> Vec<Move> {
+        let mut round = Round::new(self, layout);
+        let (is_paused, nodes) = (layout.is_paused, layout.nodes.clone());
+        // Without a leader, nobody could change a shard's members.
+        let mut led: Vec<_> =
+            layout.shards.iter_mut().filter(|it| it.is_active && self.leader(it.id).is_some()).collect();
+        led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
+        led.iter_mut().for_each(|entry| round.grow(entry));
+        if !is_paused {
+            led.iter_mut().for_each(|entry| round.spread_zones(entry));
+            while round.even_out(&mut led) {}
+        }
+        round.started
+    }
+
+    /// Whether a node has disk space for a replica of a shard, and half as much again.
+    pub fn has_space(&self, name: &str, id: ShardId) -> bool {
+        let bytes = self.shards.get(&id).filter(|_| id != 0).map_or(0, |shard| shard.bytes);
+        self.node(name).free_bytes > bytes + bytes / 2
+    }
+}
+
+impl<'a> Round<'a> {
+    fn new(view: &'a View, layout: &Layout) -> Self {
+        let staying = layout.nodes.iter().filter(|node| !node.is_leaving && !view.node(&node.name).is_lost);
+        let staying: BTreeMap<_, _> = staying.map(|node| (node.name.clone(), node.clone())).collect();
+        let zones: BTreeSet<_> =
+            staying.values().map(|node| &node.zone).filter(|zone| !zone.is_empty()).collect();
+        let has_zones = zones.len() >= ZONES_MIN && !planted(Bug::ZoneIgnored);
+        let in_zones =
+            layout.nodes.iter().filter(|it| has_zones && !it.zone.is_empty() && !view.node(&it.name).is_lost);
+        let zones = in_zones.map(|node| (node.name.clone(), node.zone.clone())).collect();
+        let mut loads: BTreeMap<_, _> =
+            layout.nodes.iter().map(|node| (node.name.clone(), usize::from(!node.is_data_node))).collect();
+        for name in layout.shards.iter().flat_map(|entry| &entry.nodes) {
+            *loads.entry(name.clone()).or_default() += WEIGHT;
+        }
+        // A move that cannot advance must not hold up its nodes.
+        let advancing = layout.shards.iter().filter(|entry| {
+            view.leader(entry.id).is_some() && (entry.to.is_empty() || view.node(&entry.to).is_up)
+        });
+        let busy = advancing.flat_map(|entry| [&entry.from, &entry.to]).filter(|name| view.node(name).is_up);
+        Self { view, staying, zones, loads, busy: busy.cloned().collect(), started: Vec::new() }
+    }
+
+    /// Replaces a node that is lost or leaving. One that is down is replaced even during another move, which
+    /// might wait for it.
+    fn repair(&mut self, entry: &mut ShardEntry, nodes: &[NodeEntry]) {
+        let going = entry.nodes.iter().filter(|name| !self.staying.contains_key(*name));
+        let can_go =
+            |name: &&String| !self.view.node(name).is_up || !entry.is_moving() && !self.busy.contains(*name);
+        let Some(from) = going.filter(can_go).min_by_key(|name| self.view.node(name).is_up).cloned() else {
+            return;
+        };
+        let is_leaving = nodes.iter().any(|node| node.name == from && node.is_leaving);
+        if let Some(to) = self.best_target(entry, &from) {
+            self.start(entry, &from, &to);
+        } else if (is_leaving || entry.to == from && entry.from.is_empty())
+            && self.staying.keys().all(|name| entry.wants(name))
+            && entry.nodes.iter().any(|name| self.staying.contains_key(name))
+        {
+            self.start(entry, &from, "");
+        }
+    }
+
+    fn grow(&mut self, entry: &mut ShardEntry) {
+        if entry.nodes.len() < self.view.replicas
+            && !entry.is_moving()
+            && let Some(to) = self.best_target(entry, "")
+        {
+            self.start(entry, "", &to);
+        }
+    }
+
+    fn spread_zones(&mut self, entry: &mut ShardEntry) {
+        let excess = self.excess(entry, "", "");
+        if excess == 0 || !self.is_steady(entry) {
+            return;
+        }
+        let sources = entry.nodes.iter().filter(|name| !self.busy.contains(*name));
+        let moves = sources.filter_map(|from| Some((from.clone(), self.best_target(entry, from)?)));
+        let better = moves.filter(|(from, to)| self.excess(entry, from, to) < excess);
+        if let Some((from, to)) = better.max_by_key(|(from, _)| self.load(from)) {
+            self.start(entry, &from, &to);
+        }
+    }
+
+    /// Starts the move that narrows the widest gap between two nodes. Returns whether there was one.
+    fn even_out(&mut self, shards: &mut [&mut ShardEntry]) -> bool {
+        let loads =
+            || self.staying.keys().filter(|name| self.view.node(name).is_up).map(|name| self.load(name));
+        let (least, most) = (loads().min().unwrap_or(0), loads().max().unwrap_or(0));
+        let steady =
+            shards.iter().enumerate().filter(|(_, entry)| most > least + WEIGHT && self.is_steady(entry));
+        let sources = steady.flat_map(|(at, entry)| entry.nodes.iter().map(move |from| (at, from)));
+        // Moving a follower interrupts no client.
+        let rank = |(at, from): (usize, &String)| {
+            (
+                self.load(from),
+                !self.busy.contains(from),
+                self.view.leader(shards[at].id) != Some(from),
+                at,
+                from.clone(),
+            )
+        };
+        let mut sources: Vec<_> = sources.map(rank).filter(|(load, ..)| *load > least + WEIGHT).collect();
+        sources.sort_unstable();
+        let mut best: Option<(usize, bool, bool, usize, String, String)> = None;
+        for (load, is_idle, is_follower, at, from) in sources.into_iter().rev() {
+            if best.as_ref().is_some_and(|(gap, was_idle, ..)| (*gap, *was_idle) >= (load - least, is_idle)) {
+                break;
+            }
+            let entry = &*shards[at];
+            let Some(to) = self.targets(entry, &from).into_iter().next() else { continue };
+            let gap = load.saturating_sub(self.load(&to));
+            if gap > WEIGHT && self.excess(entry, &from, &to) <= self.excess(entry, "", "") {
+                best = best.max(Some((gap, is_idle && !self.busy.contains(&to), is_follower, at, from, to)));
+            }
+        }
+        // Waiting for the best move avoids moving a replica twice.
+        let Some((_, true, _, at, from, to)) = best else { return false };
+        self.start(shards[at], &from, &to);
+        true
+    }
+
+    /// The best node to take the place of `from`, unless it is busy.
+    fn best_target(&self, entry: &ShardEntry, from: &str) -> Option<String> {
+        self.targets(entry, from).into_iter().next().filter(|to| !self.busy.contains(to))
+    }
+
+    /// The nodes that could take the place of `from`, best first.
+    fn targets(&self, entry: &ShardEntry, from: &str) -> Vec<String> {
+        let fits = |name: &&String| {
+            self.view.node(name).is_up
+                && !entry.wants(name)
+                && self.load(name) + WEIGHT <= REPLICAS_PER_NODE_MAX * WEIGHT
+                && self.view.has_space(name, entry.id)
+        };
+        let mut found: Vec<String> = self.staying.keys().filter(fits).cloned().collect();
+        found.sort_by_cached_key(|to| (self.excess(entry, from, to), self.load(to), self.busy.contains(to)));
+        found
+    }
+
+    /// How many replicas would be too many for their zones, if `to` replaced `from`.
+    fn excess(&self, entry: &ShardEntry, from: &str, to: &str) -> usize {
+        if self.zones.is_empty() {
+            return 0;
+        }
+        let names = entry.nodes.iter().map(String::as_str).filter(|name| *name != from).chain([to]);
+        let mut zones = BTreeMap::<&str, usize>::new();
+        for zone in names.filter_map(|name| self.zones.get(name)) {
+            *zones.entry(zone).or_default() += 1;
+        }
+        let minority = (self.view.replicas.min(self.staying.len()) - 1) / 2;
+        zones.values().map(|count| count.saturating_sub(minority)).sum()
+    }
+
+    /// Whether a shard may be moved for the sake of balance. A restart therefore moves nothing.
+    fn is_steady(&self, entry: &ShardEntry) -> bool {
+        let is_well = |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
+        !entry.is_moving() && entry.nodes.iter().all(is_well)
+    }
+
+    fn load(&self, name: &str) -> usize {
+        self.loads.get(name).copied().unwrap_or(0)
+    }
+
+    fn start(&mut self, entry: &mut ShardEntry, from: &str, to: &str) {
+        replace(entry, from, to);
+        self.loads.entry(from.into()).and_modify(|load| *load -= WEIGHT);
+        self.loads.entry(to.into()).and_modify(|load| *load += WEIGHT);
+        self.busy.extend([from, to].into_iter().filter(|name| self.view.node(name).is_up).map(String::from));
+        self.started.push(Move { shard: entry.id, from: from.into(), to: to.into(), is_leadership: false });
+    }
+}

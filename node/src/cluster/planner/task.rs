@@ -1,0 +1,181 @@
+//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report: founded and
+//! formed shards, and finished moves. All progress is in the layout, so a new leader simply goes on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_machine::command::{Layout, ShardEntry};
+use quorate_machine::read;
+use quorate_raft::directory::ReplicaReport;
+use quorate_simpoint::{Bug, planted};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Move, NodeView, ShardView, View};
+use crate::cluster::directory::{CatalogueError, Directory, Heard};
+use crate::shards::{FIRST, Shard, ShardId};
+
+/// Rounds follow reports, but are at least this far apart.
+const PAUSE: Duration = Duration::from_millis(25);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// A new leader collects reports for this long before it moves anything.
+const WARM_UP: Duration = Duration::from_secs(3);
+/// A shard that has not formed by then is abandoned, like one of whose nodes is down.
+const FORM_WITHIN: Duration = Duration::from_secs(30);
+/// Leaders are balanced this long after the last change, when the reports show its result.
+const SETTLE: Duration = Duration::from_secs(2);
+
+struct Planner {
+    directory: Directory,
+    first: Shard,
+    leads_since: Instant,
+    changed_at: Instant,
+    /// When this leader first saw each forming shard.
+    forming: BTreeMap<ShardId, Instant>,
+}
+
+/// Plans whenever this node leads shard 0.
+pub async fn keep_planning(directory: Directory, first: Shard) {
+    drop(directory.subscribe().wait_for(|known| known.revision > 0).await);
+    let mut leadership = first.leadership.clone();
+    while leadership.wait_for(|now| now.mine).await.is_ok() {
+        let (directory, now) = (directory.clone(), Instant::now());
+        let planner = Planner {
+            directory,
+            first: first.clone(),
+            leads_since: now,
+            changed_at: now,
+            forming: BTreeMap::new(),
+        };
+        tokio::select! {
+            biased;
+            _ = first.lost_leadership() => {}
+            () = planner.run() => {}
+        }
+    }
+}
+
+impl Planner {
+    async fn run(mut self) {
+        let mut heard = self.directory.heard();
+        loop {
+            if let Err(e) = self.round().await {
+                tracing::debug!("failed to update the layout, will retry: {e:?}");
+            }
+            sleep(PAUSE).await;
+            let _ = timeout(ROUND_INTERVAL, heard.changed()).await;
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), CatalogueError> {
+        let (directory, first) = (self.directory.clone(), self.first.clone());
+        if read::catalogue_progress(&first.state().read())?.is_recovering {
+            return if self.is_warm() { directory.finish_recovery(&first).await } else { Ok(()) };
+        }
+        // Most rounds change nothing, and need no barrier.
+        let catalogue = directory.catalogue_with(&first);
+        let mut layout = directory.described(&first, catalogue.layout.clone());
+        self.advance(&mut layout);
+        if layout != catalogue.layout {
+            for Move { shard, from, to, .. } in directory.edit(|layout| Ok(self.advance(layout))).await? {
+                tracing::info!(shard, from, to, "moving a replica");
+            }
+            self.changed_at = Instant::now();
+        } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE {
+            let steps = View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
+            join_all(steps.iter().map(|step| directory.ask_to_hand_over(step.shard, &step.from, &step.to)))
+                .await;
+            if !steps.is_empty() {
+                self.changed_at = Instant::now();
+            }
+        }
+        let lagging = directory.lagging_shards();
+        let closing = catalogue
+            .placements
+            .iter()
+            .filter(|it| it.is_closing && !it.shards.iter().any(|id| lagging.contains(id)));
+        join_all(closing.map(|placement| directory.close_placement(&first, placement))).await;
+        Ok(())
+    }
+
+    fn is_warm(&self) -> bool {
+        self.leads_since.elapsed() >= WARM_UP
+    }
+
+    /// Records progress, and returns the moves that it starts.
+    fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
+        let (heard, revision) = (self.directory.heard().borrow().clone(), layout.revision);
+        for entry in &mut layout.shards {
+            if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
+                let founder = entry.nodes.first().and_then(|name| heard.get(name)).filter(|one| one.is_up());
+                let founded =
+                    founder.and_then(|one| one.report.replicas.iter().find(|it| it.shard == entry.id));
+                founded.inspect(|replica| entry.cluster_id.clone_from(&replica.cluster_id));
+            }
+            if leader_of(entry, &heard).is_some_and(|(_, report)| report.settled_at == revision) {
+                (entry.is_active, entry.from, entry.to) = (true, String::new(), String::new());
+            }
+        }
+        self.forming.retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
+        let is_warm = self.is_warm();
+        let is_down = |name: &String| is_warm && !heard.get(name).is_some_and(Heard::is_up);
+        layout.shards.retain(|entry| {
+            let mut is_in_time =
+                || self.forming.entry(entry.id).or_insert_with(Instant::now).elapsed() < FORM_WITHIN;
+            entry.has_served() || is_in_time() && !entry.nodes.iter().any(is_down)
+        });
+        if !self.is_warm() {
+            return Vec::new();
+        }
+        View::reported(&self.directory, layout, Some(self.leads_since)).start_moves(layout)
+    }
+}
+
+impl View {
+    /// What the nodes have reported, if this node leads shard 0.
+    pub fn of_leader(directory: &Directory, layout: &Layout) -> Option<Self> {
+        directory.leading().map(|_| Self::reported(directory, layout, None))
+    }
+
+    /// What the nodes have reported. Silence counts from `since`; without it no node is lost.
+    pub(in crate::cluster) fn reported(
+        directory: &Directory,
+        layout: &Layout,
+        since: Option<Instant>,
+    ) -> Self {
+        let (heard, settings) = (directory.heard().borrow().clone(), directory.settings());
+        let node = |name: &String| {
+            let last = heard.get(name);
+            let up = last.filter(|one| one.is_up()).map(|one| &one.report);
+            let silent_since = since.map(|since| last.map_or(since, |one| one.at.max(since)));
+            NodeView {
+                is_up: up.is_some(),
+                is_lost: silent_since.is_some_and(|since| since.elapsed() >= settings.replace_after),
+                can_lead: up.is_some_and(|report| report.can_lead),
+                free_bytes: up.map_or(0, |report| report.free_bytes),
+            }
+        };
+        let shard = |entry: &ShardEntry| {
+            let (leader, report) = leader_of(entry, &heard)?;
+            Some((entry.id, ShardView { leader: leader.clone(), bytes: report.bytes }))
+        };
+        let first = directory.me().ok().map(|me| (FIRST, ShardView { leader: me.name.clone(), bytes: 0 }));
+        Self {
+            nodes: layout.nodes.iter().map(|entry| (entry.name.clone(), node(&entry.name))).collect(),
+            shards: layout.shards.iter().filter_map(shard).chain(first).collect(),
+            replicas: settings.replicas,
+        }
+    }
+}
+
+/// The node that leads a shard in the highest term, and its report.
+fn leader_of<'a>(
+    entry: &ShardEntry,
+    heard: &'a BTreeMap<String, Heard>,
+) -> Option<(&'a String, &'a ReplicaReport)> {
+    let up = heard.iter().filter(|(_, one)| one.is_up());
+    let replicas = up.flat_map(|(name, one)| one.report.replicas.iter().map(move |replica| (name, replica)));
+    let leading = replicas
+        .filter(|(_, it)| it.shard == entry.id && it.leads_in > 0 && it.cluster_id == entry.cluster_id);
+    leading.max_by_key(|(_, it)| it.leads_in)
+}

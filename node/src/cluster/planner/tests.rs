@@ -1,0 +1,184 @@
+//! The planner's decisions, with every move succeeding.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+
+use super::{Move, NodeView, ShardView, View};
+
+const WELL: NodeView = NodeView { is_up: true, is_lost: false, can_lead: true, free_bytes: 1 << 30 };
+
+struct Cluster {
+    layout: Layout,
+    view: View,
+}
+
+impl Cluster {
+    fn new(nodes: usize, zones: usize, replicas: usize, shards: u32) -> Self {
+        let mut cluster = Self { layout: Layout::default(), view: View { replicas, ..View::default() } };
+        cluster.add_nodes(nodes, zones);
+        for id in 1..=shards {
+            let Some(nodes) = cluster.view.place(&cluster.layout) else { break };
+            cluster.view.shards.insert(id, ShardView { leader: nodes[0].clone(), bytes: 1 << 20 });
+            cluster.layout.shards.push(ShardEntry { id, is_active: true, nodes, ..ShardEntry::default() });
+        }
+        cluster
+    }
+
+    fn add_nodes(&mut self, count: usize, zones: usize) {
+        for nth in (self.layout.nodes.len()..).take(count) {
+            let name = format!("n{nth:02}");
+            let zone = if zones == 0 { String::new() } else { format!("z{}", nth % zones) };
+            self.view.nodes.insert(name.clone(), WELL);
+            self.layout.put_node(NodeEntry { name, zone, is_data_node: nth >= 3, ..NodeEntry::default() });
+        }
+    }
+
+    fn set(&mut self, name: &str, node: NodeView) {
+        self.view.nodes.insert(name.into(), node);
+    }
+
+    /// Plans until nothing is left to do, and returns the moves of replicas.
+    fn settle(&mut self) -> Vec<Move> {
+        let mut all = Vec::new();
+        for _ in 0..2000 {
+            let moves = self.view.start_moves(&mut self.layout);
+            let mut involved: Vec<_> = moves.iter().flat_map(|step| [&step.from, &step.to]).collect();
+            involved.retain(|name| self.view.node(name).is_up);
+            assert!(
+                involved.iter().all(|name| involved.iter().filter(|it| *it == name).count() == 1),
+                "{moves:?}"
+            );
+            self.layout.shards.iter_mut().for_each(|entry| self.view.complete(entry));
+            let steps = self.view.hand_overs(&self.layout);
+            for step in &steps {
+                assert!(self.layout.shard(step.shard).unwrap().wants(&step.to));
+                self.view.shards.get_mut(&step.shard).unwrap().leader.clone_from(&step.to);
+            }
+            if moves.is_empty() && steps.is_empty() {
+                return all;
+            }
+            all.extend(moves);
+        }
+        panic!("the planner does not terminate");
+    }
+
+    fn replicas_of(&self, name: &str) -> usize {
+        self.layout.shards.iter().filter(|entry| entry.wants(name)).count()
+    }
+
+    fn leaders_of(&self, name: &str) -> usize {
+        self.view.shards.values().filter(|shard| shard.leader == name).count()
+    }
+
+    fn spread(&self, count: impl Fn(&Self, &str) -> usize) -> usize {
+        let staying =
+            self.layout.nodes.iter().filter(|node| !node.is_leaving && self.view.node(&node.name).is_up);
+        let counts: Vec<_> = staying.map(|node| count(self, &node.name)).collect();
+        counts.iter().max().unwrap() - counts.iter().min().unwrap()
+    }
+}
+
+#[test]
+fn growing_from_three_to_six_nodes_and_back_moves_each_replica_once() {
+    let mut cluster = Cluster::new(3, 0, 3, 12);
+    assert_eq!(cluster.settle(), []);
+    cluster.add_nodes(3, 0);
+    let planned = cluster.view.clone().plan(cluster.layout.clone());
+    assert_eq!(planned.iter().filter(|step| !step.is_leadership).count(), 18);
+    assert_eq!(cluster.settle().len(), 18);
+    assert_eq!((cluster.spread(Cluster::replicas_of), cluster.spread(Cluster::leaders_of)), (0, 0));
+    cluster.layout.nodes[3..].iter_mut().for_each(|node| node.is_leaving = true);
+    assert_eq!(cluster.settle().len(), 18);
+    assert_eq!(["n00", "n03"].map(|name| cluster.replicas_of(name)), [12, 0]);
+}
+
+#[test]
+fn no_zone_gets_a_majority_while_half_of_the_nodes_leave() {
+    let mut cluster = Cluster::new(6, 3, 3, 12);
+    cluster.layout.nodes[3..].iter_mut().for_each(|node| node.is_leaving = true);
+    let zone = |name: &String| cluster.layout.node(name).unwrap().zone.clone();
+    let planned = cluster.view.clone().plan(cluster.layout.clone());
+    let moves: Vec<_> = planned.iter().filter(|step| !step.is_leadership).collect();
+    assert!(moves.len() == 18 && moves.iter().all(|step| zone(&step.from) == zone(&step.to)), "{moves:?}");
+}
+
+#[test]
+fn silent_node_keeps_its_replicas_until_it_counts_as_lost() {
+    let mut cluster = Cluster::new(5, 0, 3, 10);
+    cluster.settle();
+    cluster.set("n04", NodeView::default());
+    assert_eq!(cluster.settle(), []);
+    cluster.set("n04", NodeView { is_lost: true, ..NodeView::default() });
+    cluster.layout.is_paused = true;
+    assert_eq!(cluster.settle().len(), 6, "repair goes on while balancing is paused");
+    assert_eq!(cluster.replicas_of("n04"), 0);
+}
+
+#[test]
+fn shard_shrinks_for_a_leaving_node_but_not_for_a_lost_one() {
+    let mut cluster = Cluster::new(3, 0, 3, 2);
+    cluster.set("n02", NodeView { is_lost: true, ..NodeView::default() });
+    assert_eq!(cluster.settle(), []);
+    cluster.layout.nodes[2].is_leaving = true;
+    cluster.settle();
+    assert!(cluster.layout.shards.iter().all(|entry| entry.nodes.len() == 2));
+    cluster.add_nodes(1, 0);
+    cluster.settle();
+    assert_eq!(cluster.replicas_of("n03"), 2);
+}
+
+#[test]
+fn move_to_a_node_that_gets_lost_is_turned_back() {
+    let mut cluster = Cluster::new(3, 0, 3, 3);
+    cluster.add_nodes(1, 0);
+    let [first] = &cluster.view.start_moves(&mut cluster.layout)[..] else { panic!("one move per node") };
+    cluster.set("n03", NodeView { is_lost: true, ..NodeView::default() });
+    cluster.view.start_moves(&mut cluster.layout);
+    let entry = cluster.layout.shard(first.shard).unwrap();
+    assert_eq!((entry.from.as_str(), &entry.to), ("n03", &first.from));
+}
+
+#[test]
+fn full_node_gets_no_replica_and_drained_node_no_leadership() {
+    let mut cluster = Cluster::new(3, 0, 3, 9);
+    cluster.add_nodes(2, 0);
+    cluster.set("n03", NodeView { free_bytes: 1 << 20, ..WELL });
+    cluster.set("n04", NodeView { can_lead: false, ..WELL });
+    cluster.settle();
+    assert_eq!((cluster.replicas_of("n03"), cluster.leaders_of("n04")), (0, 0));
+    assert!(cluster.replicas_of("n04") >= 6);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn planner_terminates_balanced_and_respects_zones(
+        first in 3..12_usize,
+        more in 0..39_usize,
+        zones in prop_oneof![Just(0_usize), 3..6_usize],
+        replicas in prop_oneof![Just(3_usize), Just(5)],
+        shards in 1..48_u32,
+        lost in proptest::option::of(0..3_usize),
+    ) {
+        let mut cluster = Cluster::new(first, 0, replicas, shards);
+        cluster.add_nodes(more, 0);
+        for (nth, node) in cluster.layout.nodes.iter_mut().enumerate().filter(|_| zones > 0) {
+            node.zone = format!("z{}", nth % zones);
+        }
+        // With enough nodes, every zone keeps two.
+        let lost = lost.filter(|_| first + more > 3 * zones.max(2)).map(|nth| format!("n{nth:02}"));
+        lost.iter().for_each(|name| cluster.set(name, NodeView { is_lost: true, ..NodeView::default() }));
+        cluster.settle();
+        for entry in &cluster.layout.shards {
+            prop_assert_eq!(entry.nodes.len(), replicas.min(first + more));
+            prop_assert!(lost.iter().all(|name| !entry.wants(name)));
+            let mut by_zone = BTreeMap::<_, usize>::new();
+            entry.nodes.iter().for_each(|name| *by_zone.entry(&cluster.layout.node(name).unwrap().zone).or_default() += 1);
+            prop_assert!(zones == 0 || by_zone.values().all(|count| 2 * count <= entry.nodes.len()), "{entry:?}");
+        }
+        prop_assert!(zones > 0 || cluster.spread(Cluster::replicas_of) <= 1);
+    }
+}

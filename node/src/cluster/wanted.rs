@@ -1,0 +1,82 @@
+//! The members that the catalogue wants for a data shard. Its leader reads them from the shard's own copy,
+//! which never goes back, and moves the Raft membership towards them.
+
+use std::collections::BTreeSet;
+
+use quorate_machine::command::ShardEntry;
+use quorate_machine::read;
+use quorate_raft::{HAND_OVER_TIMEOUT, Membership, Replica};
+use quorate_simpoint::{Bug, planted};
+
+use super::parts::Parts;
+
+pub(super) struct Wanted {
+    /// Of the layout.
+    pub(super) revision: u64,
+    entry: ShardEntry,
+}
+
+impl Wanted {
+    /// `None` for shard 0, before the first copy, and while the state is older than the membership.
+    pub(super) fn of(replica: &Replica, membership: &Membership) -> Option<Self> {
+        let me = replica.me();
+        if replica.applied_membership().0 < membership.index() {
+            return None;
+        }
+        let layout = read::layout(&replica.state().read()).ok()?;
+        let entry = layout.shard(me.shard).filter(|entry| entry.cluster_id == me.cluster_id[..])?.clone();
+        Some(Self { revision: layout.revision, entry })
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.entry.wants(name)
+    }
+
+    /// Whether the members are exactly the wanted nodes, and all vote.
+    pub(super) fn is_met(&self, membership: &Membership) -> bool {
+        let is_settled = membership.committed && !membership.is_joint();
+        is_settled && membership.members.len() == self.entry.nodes.len() && self.all_vote(membership)
+    }
+
+    /// The members that are not wanted, voters or learners.
+    pub(super) fn surplus(&self, membership: &Membership, voters: bool) -> BTreeSet<u64> {
+        let surplus = membership.members.iter().filter(|member| !self.has(&member.peer.name));
+        surplus.map(|member| member.id).filter(|id| membership.is_voter(*id) == voters).collect()
+    }
+
+    fn all_vote(&self, membership: &Membership) -> bool {
+        self.entry
+            .nodes
+            .iter()
+            .all(|name| membership.named(name).any(|member| membership.is_voter(member.id)))
+    }
+}
+
+impl Parts {
+    /// Removes voters that are not wanted, once all wanted nodes vote. Returns whether it tried.
+    pub(super) async fn drop_surplus(&self, wanted: &Wanted, membership: &Membership) -> bool {
+        let surplus = wanted.surplus(membership, true);
+        if surplus.is_empty() || !wanted.all_vote(membership) && !planted(Bug::VoterRemovedFirst) {
+            return false;
+        }
+        let rest: BTreeSet<u64> = membership.target().difference(&surplus).copied().collect();
+        if surplus.contains(&self.me.node_id) {
+            let fit = self
+                .replica
+                .followers()
+                .into_iter()
+                .filter(|it| rest.contains(&it.id) && it.report.is_some());
+            let order =
+                |it: &quorate_raft::Follower| (it.report.is_some_and(|it| it.drained), it.lag_entries);
+            if let Some(successor) = fit.min_by_key(order) {
+                self.replica.hand_over_to(successor.id, HAND_OVER_TIMEOUT).await;
+            }
+        } else if self.check_quorum("", &rest, membership).await.is_ok() {
+            match self.replica.change_voters(rest, BTreeSet::new(), membership).await {
+                Ok(()) => tracing::info!("removed voters {surplus:?}: their replicas have moved"),
+                Err(e) => tracing::info!("failed to remove voters {surplus:?}, will retry: {e}"),
+            }
+        }
+        true
+    }
+}

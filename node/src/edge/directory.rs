@@ -1,0 +1,99 @@
+//! Serves the `Directory` service on the peer port. See [`quorate_raft::directory`] for its client.
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_proto::peer::v1 as wire;
+use quorate_proto::peer::v1::directory_server::{Directory as Rpc, DirectoryServer};
+use tonic::{Request, Response, Status};
+
+use crate::service::Service;
+use crate::service::describe::Describe as _;
+use crate::service::layout::Directory;
+
+/// The most of the catalogue in one response.
+const PART_BYTES: usize = 1 << 20;
+
+pub(crate) struct Api(Service);
+
+pub(crate) fn server(service: Service) -> DirectoryServer<Api> {
+    DirectoryServer::new(Api(service))
+}
+
+impl Api {
+    fn directory(&self, cluster_id: &[u8]) -> Result<&Directory, Status> {
+        match self.0.is_member() && self.0.directory().is_cluster(cluster_id) {
+            true => Ok(self.0.directory()),
+            false => Err(Status::failed_precondition("this node is not in the caller's cluster")),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Rpc for Api {
+    type BackupStream = BoxStream<'static, Result<wire::BackupPart, Status>>;
+
+    async fn report(
+        &self,
+        request: Request<wire::NodeReport>,
+    ) -> Result<Response<wire::ReportResponse>, Status> {
+        let (report, stopping) = (request.into_inner(), self.0.until_stopping());
+        let answer = stopping.run_until_cancelled(self.directory(&report.cluster_id)?.hear(report)).await;
+        Ok(Response::new(answer.unwrap_or_default()))
+    }
+
+    async fn fetch(
+        &self,
+        request: Request<wire::FetchRequest>,
+    ) -> Result<Response<wire::FetchResponse>, Status> {
+        let wire::FetchRequest { cluster_id, offset } = request.into_inner();
+        let (revision, all) = self.directory(&cluster_id)?.encoded();
+        let from = all.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
+        let data = all.slice(from..all.len().min(from + PART_BYTES));
+        Ok(Response::new(wire::FetchResponse { revision, length: all.len() as u64, data }))
+    }
+
+    async fn find_leader(
+        &self,
+        request: Request<wire::ShardRequest>,
+    ) -> Result<Response<wire::FindLeaderResponse>, Status> {
+        let wire::ShardRequest { cluster_id, shard, .. } = request.into_inner();
+        let replica = self.directory(&cluster_id)?.replica(shard).filter(|_| !self.0.is_stopping());
+        let replica = replica.ok_or_else(|| Status::not_found("this node has no replica of the shard"))?;
+        Ok(Response::new(wire::FindLeaderResponse {
+            leads: replica.leads() && replica.replica.is_in_touch(),
+        }))
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<wire::ShardRequest>,
+    ) -> Result<Response<wire::HandOverResponse>, Status> {
+        let wire::ShardRequest { cluster_id, shard, names } = request.into_inner();
+        self.directory(&cluster_id)?.hand_over(shard, names.first().map_or("", String::as_str)).await;
+        Ok(Response::new(wire::HandOverResponse {}))
+    }
+
+    async fn usage(
+        &self,
+        request: Request<wire::ShardRequest>,
+    ) -> Result<Response<wire::UsageResponse>, Status> {
+        let wire::ShardRequest { cluster_id, shard, names } = request.into_inner();
+        let namespaces = self.directory(&cluster_id)?.local_usage(shard, &names).await;
+        let namespaces =
+            namespaces.ok_or_else(|| Status::unavailable("this node does not lead the shard"))?;
+        Ok(Response::new(wire::UsageResponse { namespaces }))
+    }
+
+    async fn backup(
+        &self,
+        request: Request<wire::ShardRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let wire::ShardRequest { cluster_id, shard, .. } = request.into_inner();
+        self.directory(&cluster_id)?;
+        let failed = |e: crate::service::error::QueryError| Status::unavailable(e.describe().message);
+        let pieces = self.0.backup_part(shard).map_err(failed)?;
+        Ok(Response::new(
+            pieces.map(move |data| Ok(wire::BackupPart { data: data.map_err(failed)? })).boxed(),
+        ))
+    }
+}

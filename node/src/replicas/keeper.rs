@@ -1,0 +1,368 @@
+//! Keeps the node's replicas of data shards: it founds or joins those that the catalogue wants here, and
+//! deletes one when a member confirms that it was removed.
+//!
+//! The catalogue alone deletes nothing, since a replica that it omits may still be needed for a majority. A
+//! replica of a Raft group that the catalogue does not know is set aside with its files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::command::ShardEntry;
+use quorate_raft::types::Peer;
+use quorate_raft::{End, Fatal, Joiner, TakenIn};
+use quorate_simpoint::{Bug, planted};
+use quorate_storage::identity::{FORMAT, Identity};
+use quorate_storage::{DataDir, Error, shard_dirs};
+use tokio::time::{sleep, timeout};
+
+use super::{Base, Running};
+use crate::cluster::directory::{Directory, is_listed};
+use crate::edge::listen::descriptors::Budget;
+use crate::shards::{Shard, ShardId};
+use crate::start_error::StartError;
+use crate::{cluster, disk, offline};
+
+/// The pause after a replica could not be created or deleted.
+const RETRY: Duration = Duration::from_secs(2);
+/// A join is begun anew after this, with the addresses that the catalogue has then.
+const JOIN_ROUND: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The member id of a shard's founder.
+const FOUNDER: u64 = 1;
+
+/// See the module. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Keeper(Arc<Inner>);
+
+struct Inner {
+    base: Base,
+    /// Ends the node.
+    end: End,
+    descriptors: Budget,
+    /// The shards whose replica has caught up since the node started.
+    caught_up: Mutex<BTreeSet<ShardId>>,
+}
+
+/// What becomes of a replica's files when it has stopped.
+enum Then {
+    Keep,
+    Delete,
+    SetAside,
+    Recover,
+}
+
+impl Keeper {
+    pub(crate) fn new(base: Base, end: End, descriptors: Budget) -> Self {
+        Self(Arc::new(Inner { base, end, descriptors, caught_up: Mutex::default() }))
+    }
+
+    /// Starts the replicas that are on disk. With `--rejoin`, a damaged one is set aside.
+    pub(crate) async fn open_all(&self) -> Result<BTreeMap<ShardId, Option<Running>>, StartError> {
+        let (config, mut all) = (&self.0.base.config, BTreeMap::new());
+        shard_dirs::sweep(&config.data_dir)?;
+        let ids = shard_dirs::list(&config.data_dir)?;
+        self.0.descriptors.fit(ids.len(), 0);
+        for id in ids {
+            match self.open(id, false).await {
+                Ok(running) => drop(all.insert(id, running)),
+                Err(StartError::Storage(problem)) if config.rejoin && problem.is_loss() => {
+                    let aside = shard_dirs::set_aside(&config.data_dir, id)?;
+                    tracing::warn!(shard = id, "{problem} The replica was moved to {}", aside.display());
+                }
+                Err(e) => {
+                    for running in all.into_values().flatten() {
+                        running.close(&self.0.base).await;
+                    }
+                    return Err(e);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Runs until the node stops, and closes all replicas.
+    pub(crate) async fn run(self, opened: BTreeMap<ShardId, Option<Running>>) {
+        let (stop, mut known) = (self.0.base.stop.clone(), self.directory().subscribe());
+        let mut ids: BTreeSet<ShardId> = opened.keys().copied().collect();
+        let spawn = |id, running| tokio::spawn(self.clone().keep(id, running));
+        let mut lives: FuturesUnordered<_> =
+            opened.into_iter().map(|(id, running)| spawn(id, running)).collect();
+        loop {
+            let catalogue = known.borrow_and_update().clone();
+            let wanted = catalogue.layout.shards.iter().filter(|entry| entry.wants(&self.0.base.config.name));
+            lives.extend(wanted.filter(|entry| ids.insert(entry.id)).map(|entry| spawn(entry.id, None)));
+            self.0.descriptors.fit(ids.len(), catalogue.layout.nodes.len());
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(ended) = lives.next() => match ended {
+                    Ok(id) => drop(ids.remove(&id)),
+                    Err(e) => self.0.end.because(Fatal::Failed(format!("a replica's task failed: {e}"))),
+                },
+                _ = known.changed() => {}
+            }
+        }
+        while lives.next().await.is_some() {}
+    }
+
+    /// Returns when every replica that the cluster counts on here has caught up.
+    pub(crate) async fn caught_up(&self) {
+        let name = &self.0.base.config.name;
+        let is_behind = |entry: &ShardEntry| {
+            entry.is_active
+                && entry.wants(name)
+                && entry.to != *name
+                && !self.0.caught_up.lock().contains(&entry.id)
+        };
+        while !planted(Bug::ReadyBeforeAllReplicas)
+            && self.directory().catalogue().layout.shards.iter().any(is_behind)
+        {
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    fn directory(&self) -> &Directory {
+        self.0.base.service.directory()
+    }
+
+    /// The life of one shard on this node. Returns when nothing of it is left here, or the node stops.
+    fn keep(self, id: ShardId, mut opened: Option<Running>) -> BoxFuture<'static, ShardId> {
+        Box::pin(async move {
+            let stop = self.0.base.stop.clone();
+            loop {
+                let opening = async {
+                    if let Some(running) = opened.take() {
+                        Ok(Some(running))
+                    } else {
+                        self.open(id, true).await
+                    }
+                };
+                let then = match opening.await {
+                    Ok(Some(running)) => self.serve(running).await,
+                    // The directory has no identity, and so no data.
+                    Ok(None) => Then::Delete,
+                    Err(e) => {
+                        tracing::warn!(shard = id, "failed to start a replica, will retry: {e}");
+                        stop.run_until_cancelled(sleep(RETRY)).await;
+                        if stop.is_cancelled() { return id } else { continue }
+                    }
+                };
+                let is_gone = !matches!(then, Then::Recover);
+                if matches!(then, Then::Keep)
+                    || stop.run_until_cancelled(self.dispose(id, then)).await.is_none()
+                {
+                    stop.cancelled().await;
+                    return id;
+                }
+                if is_gone {
+                    return id;
+                }
+            }
+        })
+    }
+
+    /// Starts a replica. With `may_create`, one that has no identity founds or joins the shard first.
+    async fn open(&self, id: ShardId, may_create: bool) -> Result<Option<Running>, StartError> {
+        let Base { config, parts, peer_api, stop, .. } = &self.0.base;
+        let path = shard_dirs::path(&config.data_dir, id);
+        let dir = disk::blocking(parts, move || DataDir::open_to_restore(&path)).await?;
+        let incarnation = dir.identity().map_or_else(|| parts.random.id(), |identity| identity.incarnation);
+        let (join, members, inbox) = cluster::channel();
+        peer_api.open_shard(id, incarnation, join);
+        let opening = async {
+            if dir.identity().is_none()
+                && may_create
+                && let Some(Some(TakenIn { cluster_id, node_id, joined_at })) =
+                    stop.run_until_cancelled(self.enter(id, incarnation)).await
+            {
+                let (name, dir) = (config.name.clone(), dir.clone());
+                let identity = Identity {
+                    format_version: FORMAT,
+                    cluster_id,
+                    node_id,
+                    name,
+                    incarnation,
+                    joined_at,
+                    voted: false,
+                };
+                disk::blocking(parts, move || dir.create(identity)).await?;
+            }
+            let Some(identity) = dir.identity() else { return Ok(None) };
+            if identity.name != config.name {
+                return Err(StartError::OtherName { found: identity.name, name: config.name.clone() });
+            }
+            let me = self.0.base.member(id, identity);
+            peer_api.set_identity(me.clone());
+            let files = disk::open_aside(config, parts, &dir, id).await?;
+            let mut running = self.0.base.start(me, files, members).await?;
+            if let Err(e) = async {
+                found_if_new(&running.shard).await?;
+                running.supervise(&self.0.base, &dir, inbox)
+            }
+            .await
+            {
+                running.close(&self.0.base).await;
+                return Err(e);
+            }
+            Ok(Some(running))
+        };
+        let opened = opening.await;
+        if !matches!(opened, Ok(Some(_))) {
+            peer_api.close_shard(id);
+        }
+        opened
+    }
+
+    /// Gets the node an identity in the shard. `None` if it is no longer wanted there.
+    async fn enter(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
+        let (Base { config, parts, place, .. }, mut known) = (&self.0.base, self.directory().subscribe());
+        loop {
+            let catalogue = known.borrow_and_update().clone();
+            let entry = catalogue.layout.shard(id).filter(|entry| entry.wants(&config.name))?;
+            if entry.nodes[0] == config.name
+                && (entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice))
+            {
+                return Some(TakenIn { cluster_id: parts.random.id(), node_id: FOUNDER, joined_at: 0 });
+            }
+            let joiner = Joiner {
+                name: config.name.clone(),
+                incarnation,
+                peer_addr: place.peer_addr.clone(),
+                client_addr: place.client_addr.clone(),
+                versions: parts.versions,
+                transport: parts.transport.clone(),
+                shard: Some((id, entry.cluster_id.clone())),
+            };
+            let (seeds, has_changed) =
+                (self.directory().seeds(id), |now: &Arc<Catalogue>| now.layout.shard(id) != Some(entry));
+            let changed = async { drop(known.wait_for(has_changed).await) };
+            tokio::select! {
+                biased;
+                joined = timeout(JOIN_ROUND, joiner.join(&seeds)), if !entry.cluster_id.is_empty() => match joined {
+                    Ok(Ok(taken_in)) => return Some(taken_in),
+                    Ok(Err(refused)) => {
+                        tracing::warn!(shard = id, "{refused}");
+                        sleep(RETRY).await;
+                    }
+                    Err(_) => {}
+                },
+                () = changed => {}
+            }
+        }
+    }
+
+    /// Returns when the replica has stopped.
+    async fn serve(&self, mut running: Running) -> Then {
+        let (shard, base) = (running.shard.clone(), &self.0.base);
+        running.spawn(self.directory().clone().keep_copy(shard.clone()));
+        let (keeper, replica) = (self.clone(), shard.replica.clone());
+        running.spawn(async move {
+            cluster::caught_up(replica.me(), &replica, &keeper.0.base.parts.transport).await;
+            keeper.0.caught_up.lock().insert(replica.me().shard);
+        });
+        let then = tokio::select! {
+            biased;
+            () = base.stop.cancelled() => Then::Keep,
+            why = shard.replica.ended() => match why {
+                Fatal::Removed { .. } => Then::Delete,
+                Fatal::Recovers { .. } => Then::Recover,
+                why => {
+                    self.0.end.because(why);
+                    Then::Keep
+                }
+            },
+            then = self.superseded(&shard) => then,
+        };
+        self.0.caught_up.lock().remove(&shard.id());
+        drop(shard);
+        running.close(base).await;
+        then
+    }
+
+    /// Returns when the cluster has gone on without this replica's Raft group.
+    async fn superseded(&self, shard: &Shard) -> Then {
+        let (directory, id, mut known) = (self.directory(), shard.id(), self.directory().subscribe());
+        loop {
+            let catalogue = known.borrow_and_update().clone();
+            if catalogue.revision == 0 || is_listed(&catalogue, shard) {
+                if catalogue.revision > 0 && !directory.is_wanted(id) && planted(Bug::DeletedOnCatalogueAlone)
+                {
+                    return Then::Delete;
+                }
+                let _ = known.changed().await;
+                continue;
+            }
+            let is_superseded = match catalogue.layout.shard(id) {
+                None => id <= catalogue.layout.last_shard,
+                // Until another group has a leader, this may be a restored replica that is to found the shard.
+                Some(entry) => {
+                    !entry.cluster_id.is_empty() && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
+                }
+            };
+            if is_superseded || directory.is_foreign(shard) {
+                return Then::SetAside;
+            }
+            let _ = timeout(RETRY, known.changed()).await;
+        }
+    }
+
+    /// Retries until it is done. A response on its way may hold the files a little longer than the replica.
+    async fn dispose(&self, id: ShardId, then: Then) {
+        let Base { config, parts, .. } = &self.0.base;
+        loop {
+            let root = config.data_dir.clone();
+            let done = match then {
+                Then::Keep => return,
+                Then::Delete => disk::blocking(parts, move || shard_dirs::remove(&root, id))
+                    .await
+                    .map_err(Into::into)
+                    .map(|()| {
+                        tracing::info!(shard = id, "deleted the replica: it has moved to another node");
+                    }),
+                Then::SetAside => disk::blocking(parts, move || shard_dirs::set_aside(&root, id))
+                    .await
+                    .map_err(Into::into)
+                    .map(|aside| {
+                        tracing::warn!(
+                            shard = id,
+                            "moved a replica that the cluster does not use to {}",
+                            aside.display()
+                        );
+                    }),
+                Then::Recover => offline::recover_shard(config, parts, id).await.map(|()| {
+                    tracing::warn!(
+                        shard = id,
+                        "{} is now the only member, recovered from its own log",
+                        config.name
+                    );
+                }),
+            };
+            match done {
+                Ok(()) => return,
+                Err(StartError::Storage(Error::InUse { .. })) => sleep(LOOK_INTERVAL).await,
+                Err(e) => {
+                    tracing::warn!(shard = id, "failed to clean up after a replica, will retry: {e}");
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+}
+
+/// Makes a founder the only member of its new group, also if it crashed before it could.
+async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
+    let me = shard.replica.me().clone();
+    if me.node_id != FOUNDER || shard.replica.is_initialized().await? {
+        return Ok(());
+    }
+    let (peer_addr, client_addr) = (me.place.peer_addr, me.place.client_addr);
+    let peer =
+        Peer { name: me.name, incarnation: me.incarnation, peer_addr, client_addr, versions: me.versions };
+    Ok(shard.replica.initialize([(FOUNDER, peer)].into()).await?)
+}

@@ -1,0 +1,165 @@
+//! Admits a request: finds its shard, authenticates the caller, and applies the caller's rate limit.
+
+use futures::future::BoxFuture;
+use quorate_machine::catalogue::Catalogue;
+
+use super::access::Principal;
+use super::access::credentials::Credentials;
+use super::error::{AdmitError, Unavailable};
+use super::{Context, Service, or_default};
+use crate::shards::{FIRST, ShardId};
+
+/// What a request is for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Target {
+    /// A namespace, in whichever shard it is.
+    Namespace(String),
+    /// A namespace, in the shard that the client expects it in. A client that names none knows only shard 0.
+    NamespaceIn(String, Option<ShardId>),
+    /// A shard as a whole.
+    Shard(ShardId),
+    /// Something that every node can answer.
+    Node,
+}
+
+impl Target {
+    fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Namespace(name) | Self::NamespaceIn(name, _) => Some(name),
+            Self::Shard(_) | Self::Node => None,
+        }
+    }
+
+    fn shard(&self, catalogue: &Catalogue) -> ShardId {
+        match self {
+            Self::Namespace(name) => catalogue.shard_of(name),
+            Self::NamespaceIn(_, named) => named.unwrap_or(FIRST),
+            Self::Shard(id) => *id,
+            Self::Node => FIRST,
+        }
+    }
+}
+
+impl Service {
+    /// Admits a request to a namespace; none named means the one called `default`.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub fn admit<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        namespace: String,
+    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
+        self.admit_for(credentials, Target::Namespace(namespace))
+    }
+
+    /// Admits a request.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub fn admit_for<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        target: Target,
+    ) -> BoxFuture<'a, Result<Context, AdmitError>> {
+        Box::pin(async move {
+            self.check_serving()?;
+            let directory = &self.0.directory;
+            let catalogue = match self.served(self.shard_for(&target)) {
+                Some(served) => directory.catalogue_with(&served.shard),
+                None => directory.catalogue(),
+            };
+            let id = target.shard(&catalogue);
+            let right = target.namespace().map_or(id, |name| catalogue.shard_of(name));
+            if right != id {
+                // Strangers are not told which namespaces exist.
+                self.authenticate(credentials, true).await?;
+                let is_old = matches!(target, Target::NamespaceIn(_, None));
+                return Err(if is_old {
+                    Unavailable::ClientTooOld(right)
+                } else {
+                    Unavailable::WrongShard(right)
+                }
+                .into());
+            }
+            let served = self.served(id);
+            if served.is_none() && target != Target::Node {
+                return Err(self.elsewhere(id).await.into());
+            }
+            let data_shard = served.as_ref().filter(|_| id != FIRST && target.namespace().is_some());
+            if let Some(served) = data_shard {
+                served.shard.await_leader().await?;
+            }
+            let by_copy = id != FIRST || target == Target::Node && !catalogue.layout.shards.is_empty();
+            let principal = self.authenticate(credentials, by_copy).await?;
+            if let Some(served) = data_shard {
+                self.check_open(id)?;
+                directory.await_copy(&served.shard, directory.catalogue().revision).await?;
+            }
+            let context =
+                Context::new(principal, or_default(target.namespace().unwrap_or_default().into()), served);
+            self.let_ask(&context).await?;
+            Ok(context)
+        })
+    }
+
+    /// Admits another request that arrived together with an admitted one, without authenticating again.
+    ///
+    /// # Errors
+    /// See [`AdmitError`].
+    pub async fn admit_another(&self, first: &Context, namespace: String) -> Result<Context, AdmitError> {
+        self.check_serving()?;
+        let right = self.0.directory.catalogue().shard_of(&namespace);
+        if right != first.shard() {
+            return Err(Unavailable::WrongShard(right).into());
+        }
+        let context = first.in_namespace(&or_default(namespace));
+        self.let_ask(&context).await?;
+        Ok(context)
+    }
+
+    /// Admits what the node does by itself, which may do everything.
+    ///
+    /// # Errors
+    /// The node is stopping, or has no replica of the namespace's shard.
+    pub fn admit_node(&self, namespace: String) -> Result<Context, Unavailable> {
+        self.check_serving()?;
+        let served =
+            self.served(self.0.directory.catalogue().shard_of(&namespace)).ok_or(Unavailable::NoQuorum)?;
+        Ok(Context::new(Principal::Node, or_default(namespace), Some(served)))
+    }
+
+    /// The shard that a request would go to.
+    pub fn shard_for(&self, target: &Target) -> ShardId {
+        target.shard(&self.0.directory.catalogue())
+    }
+
+    /// Whether the cluster has data shards.
+    pub fn has_data_shards(&self) -> bool {
+        !self.0.directory.catalogue().layout.shards.is_empty()
+    }
+
+    /// Why this node cannot serve a shard of which it has no replica.
+    pub(super) async fn elsewhere(&self, id: ShardId) -> Unavailable {
+        match id == FIRST || self.0.directory.catalogue().layout.shard(id).is_some() {
+            true => self.0.directory.redirect(id).await,
+            false => Unavailable::UnknownShard(id),
+        }
+    }
+
+    fn check_serving(&self) -> Result<(), Unavailable> {
+        if self.is_stopping() {
+            return Err(Unavailable::ShuttingDown);
+        }
+        if self.is_member() { Ok(()) } else { Err(Unavailable::Forming) }
+    }
+
+    /// Whether a data shard may serve its namespaces.
+    fn check_open(&self, id: ShardId) -> Result<(), Unavailable> {
+        if self.0.directory.is_outdated() {
+            return Err(Unavailable::CatalogueOutdated);
+        }
+        let is_active = self.0.directory.catalogue().layout.shard(id).is_some_and(|entry| entry.is_active);
+        if is_active { Ok(()) } else { Err(Unavailable::NoQuorum) }
+    }
+}

@@ -1,0 +1,204 @@
+//! Shard administration: where namespaces, replicas and leaders are, and moving them.
+
+use quorate_machine::command::{Act, Layout, NodeEntry, ShardEntry};
+use quorate_raft::ReplicaStatus;
+
+use super::access::Need;
+use super::cluster::NodeStatus;
+use super::error::{CatalogueError, CommandError, Unavailable};
+use super::{Context, Service};
+pub use crate::cluster::directory::Directory;
+use crate::cluster::directory::hosts;
+pub use crate::cluster::planner::Move;
+use crate::cluster::planner::{NodeView, ShardView, View};
+use crate::shards::{FIRST, ShardId};
+
+/// The cluster's nodes and shards, as one node sees them.
+#[derive(Debug, Clone)]
+pub struct Overview {
+    /// Each node, and whether it answers.
+    pub nodes: Vec<(NodeEntry, bool)>,
+    /// Shard 0 and the data shards.
+    pub shards: Vec<ShardInfo>,
+    /// Whether balancing is paused.
+    pub is_paused: bool,
+    /// What would follow the moves under way.
+    pub planned: Vec<Move>,
+}
+
+/// A shard and its condition.
+#[derive(Debug, Clone)]
+pub struct ShardInfo {
+    /// Its nodes, and the move under way.
+    pub entry: ShardEntry,
+    /// Empty if no reachable node leads.
+    pub leader: String,
+    /// Those that the caller has a permission in. Empty for shard 0.
+    pub namespaces: Vec<String>,
+    /// Log entries that the target of the move lacks.
+    pub lag_entries: u64,
+    /// The size of the leader's state file.
+    pub state_bytes: u64,
+    /// How many more voters can fail; negative if too many have.
+    pub tolerance: i32,
+}
+
+impl Service {
+    /// What the node knows of the cluster.
+    pub fn directory(&self) -> &Directory {
+        &self.0.directory
+    }
+
+    /// The shard of a namespace, and the client address of its leader if that is known.
+    pub async fn locate(&self, namespace: &str) -> (ShardId, Option<String>) {
+        let id = self.0.directory.catalogue().shard_of(namespace);
+        let leader = match self.is_follower(id) {
+            true => self.other_leader(id).await.filter(|host| host.leads).map(|host| host.client_addr),
+            false => self.me().ok().map(|me| me.place.client_addr.clone()),
+        };
+        (id, leader)
+    }
+
+    /// Asks every node for its replicas. Works without a leader.
+    ///
+    /// # Errors
+    /// See [`Unavailable`].
+    pub async fn overview(&self, context: &Context) -> Result<Overview, Unavailable> {
+        if self.has_data_shards() {
+            self.0.directory.await_current().await;
+        }
+        let accounts = self.accounts(context).await?;
+        let (catalogue, layout) = (self.0.directory.catalogue(), self.0.directory.layout());
+        let nodes = hosts(&layout, FIRST).map(|node| node.name.clone()).collect();
+        let first = ShardEntry { is_active: true, nodes, ..ShardEntry::default() };
+        let info = |entry: &ShardEntry| {
+            let placed = catalogue.placements.iter().filter(|it| it.shards.contains(&entry.id));
+            let visible = placed.filter(|it| context.principal().permit(&it.name, Need::Something).is_ok());
+            ShardInfo {
+                namespaces: visible.map(|it| it.name.clone()).collect(),
+                ..condition(entry, &accounts)
+            }
+        };
+        let shards: Vec<ShardInfo> = [&first].into_iter().chain(&layout.shards).map(info).collect();
+        let view = view(&layout, &shards, &accounts, self.0.directory.settings().replicas);
+        Ok(Overview {
+            nodes: layout.nodes.iter().map(|node| (node.clone(), view.nodes[&node.name].is_up)).collect(),
+            shards,
+            is_paused: layout.is_paused,
+            planned: view.plan(layout),
+        })
+    }
+
+    /// Starts moving a replica of a data shard.
+    ///
+    /// # Errors
+    /// See [`CommandError`], also for the following methods. They need the leader of shard 0.
+    pub async fn move_shard(
+        &self,
+        context: &Context,
+        id: ShardId,
+        from: &str,
+        to: &str,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{id}: {from} to {to}");
+        self.administer(context, (Act::MoveShard, subject), self.0.directory.move_shard(id, from, to)).await
+    }
+
+    /// Pauses or resumes balancing.
+    pub async fn set_balancing(&self, context: &Context, is_paused: bool) -> Result<(), CommandError> {
+        let subject = if is_paused { "pause" } else { "resume" }.into();
+        self.administer(context, (Act::ChangeBalancing, subject), self.0.directory.set_paused(is_paused))
+            .await
+    }
+
+    /// Starts or stops moving all replicas off a node.
+    pub async fn set_leaving(
+        &self,
+        context: &Context,
+        name: &str,
+        is_leaving: bool,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{} {name}", if is_leaving { "vacate" } else { "keep" });
+        let change = async { self.0.directory.set_leaving(name, is_leaving).await.map(drop) };
+        self.administer(context, (Act::ChangeBalancing, subject), change).await
+    }
+
+    /// Has a node found a data shard again, after the loss of all its replicas.
+    pub async fn refound_shard(
+        &self,
+        context: &Context,
+        id: ShardId,
+        name: &str,
+    ) -> Result<(), CommandError> {
+        let subject = format!("{id}: {name}");
+        self.administer(context, (Act::RefoundShard, subject), self.0.directory.refound(id, name)).await
+    }
+
+    async fn administer(
+        &self,
+        context: &Context,
+        (act, subject): (Act, String),
+        change: impl Future<Output = Result<(), CatalogueError>>,
+    ) -> Result<(), CommandError> {
+        self.query(context, [Need::Admin], |_| Ok(())).await?;
+        Box::pin(change).await?;
+        self.note(context, act, subject, true).await;
+        self.0.directory.await_spread(self.shard(context)?).await;
+        Ok(())
+    }
+}
+
+fn condition(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
+    let replicas: Vec<(&NodeStatus, &ReplicaStatus)> = accounts
+        .iter()
+        .filter(|node| entry.uses(&node.name))
+        .flat_map(|node| node.replicas.iter().flatten().map(move |replica| (node, replica)))
+        .filter(|(_, replica)| replica.shard == entry.id)
+        .collect();
+    let leader = replicas.iter().filter(|(_, it)| it.role == "leader").max_by_key(|(_, it)| it.term);
+    let target = replicas.iter().find(|(node, _)| node.name == entry.to).map_or(0, |(_, it)| it.applied);
+    let (answering, voters) = match entry.id {
+        FIRST => (
+            replicas.iter().filter(|(node, _)| node.voter).count(),
+            accounts.iter().filter(|it| it.voter).count(),
+        ),
+        // The target of a move replaces a voter, or does not vote yet.
+        _ => {
+            let voters = entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
+            let answering = replicas.iter().filter(|(_, it)| it.voter).count();
+            (answering, voters.max(answering))
+        }
+    };
+    ShardInfo {
+        entry: entry.clone(),
+        leader: leader.map(|(node, _)| node.name.clone()).unwrap_or_default(),
+        namespaces: Vec::new(),
+        lag_entries: leader
+            .filter(|_| !entry.to.is_empty())
+            .map_or(0, |(_, it)| it.last.saturating_sub(target)),
+        state_bytes: leader.map_or(0, |(_, it)| it.state_bytes),
+        tolerance: answering as i32 - (voters / 2 + 1) as i32,
+    }
+}
+
+/// What the planner would see, if no node counts as lost.
+fn view(layout: &Layout, shards: &[ShardInfo], accounts: &[NodeStatus], replicas: usize) -> View {
+    let node = |entry: &NodeEntry| {
+        let replicas = accounts.iter().find(|it| it.id == entry.id).and_then(|it| it.replicas.as_ref());
+        let all = || replicas.into_iter().flatten();
+        NodeView {
+            is_up: replicas.is_some(),
+            is_lost: false,
+            can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
+            free_bytes: all().map(|it| it.disk_free.saturating_sub(it.reserve)).min().unwrap_or(u64::MAX),
+        }
+    };
+    let led = shards.iter().filter(|shard| !shard.leader.is_empty());
+    View {
+        nodes: layout.nodes.iter().map(|entry| (entry.name.clone(), node(entry))).collect(),
+        shards: led
+            .map(|it| (it.entry.id, ShardView { leader: it.leader.clone(), bytes: it.state_bytes }))
+            .collect(),
+        replicas,
+    }
+}

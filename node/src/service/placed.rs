@@ -1,0 +1,135 @@
+//! Creates, lists and deletes namespaces that are stored in data shards. Shard 0 has only their placements.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_machine::command::{PlaceNamespace, Placement, PutNamespace, Quotas};
+use quorate_machine::read::{self, NamespaceInfo};
+use quorate_machine::reply::Refusal;
+use quorate_raft::directory::NamespaceUsage;
+use tokio::time::{Instant, sleep};
+
+use super::access::Need;
+use super::error::{CatalogueError, CommandError};
+use super::namespaces::Listed;
+use super::{Context, Service};
+use crate::shards::ShardId;
+
+/// How long a deletion waits for the namespace's shard. It goes on after that.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
+const DELETE_POLL: Duration = Duration::from_millis(20);
+
+impl Service {
+    pub(super) async fn place_namespace(
+        &self,
+        context: &Context,
+        name: String,
+        quotas: Quotas,
+    ) -> Result<ShardId, CommandError> {
+        context.permit(Need::Admin)?;
+        // A request that will be refused must not leave a shard behind.
+        quorate_machine::check_name("name", &name)?;
+        let exists = |state: &quorate_storage::state::StateReader<'_>| {
+            Ok(read::placement(state, &name)?.is_some() || read::namespace(state, &name).is_ok())
+        };
+        if self.query(context, [Need::Admin], exists).await?.0 {
+            return Err(Refusal::NamespaceExists(name).into());
+        }
+        let (shard, _placing) = self.0.directory.choose_shard().await?;
+        self.propose(context, PlaceNamespace { name, quotas, shard }).await?;
+        self.0.directory.await_spread(self.shard(context)?).await;
+        Ok(shard)
+    }
+
+    /// Marks the placement as closing. Its shard then deletes the namespace, if that is still empty.
+    pub(super) async fn delete_placed(
+        &self,
+        context: &Context,
+        placement: Placement,
+    ) -> Result<(), CommandError> {
+        let (name, deadline) = (placement.name.clone(), Instant::now() + DELETE_TIMEOUT);
+        if !placement.is_closing {
+            self.check_empty(&placement).await?;
+            self.propose(
+                context,
+                PutNamespace { name: name.clone(), revision: placement.revision, quotas: None },
+            )
+            .await?;
+        }
+        while Instant::now() < deadline {
+            match self.query(context, [Need::Admin], |state| read::placement(state, &name)).await?.0 {
+                Some(now) if now.is_closing => sleep(DELETE_POLL).await,
+                Some(now) => {
+                    self.check_empty(&now).await?;
+                    return Err(
+                        CatalogueError::Busy("the namespace was in use during its deletion".into()).into()
+                    );
+                }
+                None => {
+                    self.0.directory.await_spread(self.shard(context)?).await;
+                    return Ok(());
+                }
+            }
+        }
+        Err(CommandError::Unknown)
+    }
+
+    async fn check_empty(&self, placement: &Placement) -> Result<(), CommandError> {
+        match self.list_placed(vec![placement.clone()]).await.pop() {
+            Some(Listed { info, is_available: true, .. }) => {
+                match (info.queues, info.keys + info.idempotency_keys) {
+                    (0, 0) => Ok(()),
+                    (queues, keys) => Err(Refusal::NamespaceInUse { queues, keys }.into()),
+                }
+            }
+            _ => Err(CatalogueError::Busy("the namespace's shard has no leader".into()).into()),
+        }
+    }
+
+    /// Asks the shards of these namespaces what they hold.
+    pub(super) async fn list_placed(&self, placements: Vec<Placement>) -> Vec<Listed> {
+        let mut names = BTreeMap::<ShardId, Vec<String>>::new();
+        for placement in &placements {
+            names.entry(shard_of(placement)).or_default().push(placement.name.clone());
+        }
+        let answers = join_all(names.into_iter().map(|(id, names)| self.0.directory.usage(id, names))).await;
+        let mut usage: BTreeMap<_, _> =
+            answers.into_iter().flatten().flatten().map(|it| (it.name.clone(), it)).collect();
+        let listed = |placement: Placement| {
+            let found = usage.remove(&placement.name);
+            let (shard, is_available) = (shard_of(&placement), found.is_some());
+            let NamespaceUsage {
+                queues,
+                subscriptions,
+                consumers,
+                producers,
+                keys,
+                kv_bytes,
+                idempotency_keys,
+                bytes,
+                ..
+            } = found.unwrap_or_default();
+            let Placement { name, revision, quotas, .. } = placement;
+            let info = NamespaceInfo {
+                name,
+                revision,
+                quotas,
+                queues,
+                subscriptions,
+                consumers,
+                producers,
+                keys,
+                kv_bytes,
+                idempotency_keys,
+                bytes,
+            };
+            Listed { info, shard, is_available }
+        };
+        placements.into_iter().map(listed).collect()
+    }
+}
+
+fn shard_of(placement: &Placement) -> ShardId {
+    placement.shards.first().copied().unwrap_or_default()
+}

@@ -1,0 +1,232 @@
+//! Scripted cases in which a data shard depends on its copy of the catalogue. There are three members of
+//! shard 0 and three data nodes, in three zones of two.
+
+use std::rc::Rc;
+
+use quorate_client::{Error, Grant, NewUser, Reason};
+use quorate_machine::Versions;
+
+use super::{SLOW, add_tenant, audit, hosts, layout, place, replica, secure, separate, settle, unless, work};
+use crate::disk::Loss;
+use crate::drills::harness::{OPERATOR, Outcome, Shape, Stage, ms};
+use crate::world::{DiskSpeed, GUEST, NEXT, Seeded, token_of};
+
+pub(in crate::drills) const SHAPE: Shape =
+    Shape { data_nodes: 3, format: Versions::OWN.writes, is_sharded: true };
+const MEMBERS: [usize; 3] = [0, 1, 2];
+const DATA_NODES: [usize; 3] = [3, 4, 5];
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    stage.until("the data nodes join", |stage| {
+        layout(stage).nodes.iter().filter(|it| !it.zone.is_empty()).count() == 6
+    })?;
+    let shard = add_tenant(stage)?.shard;
+    check_zones(stage)?;
+    secure(stage)?;
+    pause(stage, true)?;
+    founder_loses_its_disk(stage, shard)?;
+    move_to_a_node_that_is_down(stage, shard)?;
+    gather(stage, shard)?;
+    new_namespace_on_slow_disks(stage)?;
+    revoke_while_cut_off(stage)?;
+    leader_with_an_old_catalogue(stage, shard)?;
+    serve_without_shard_0(stage)?;
+    upgrade(stage)?;
+    pause(stage, false)?;
+    settle(stage)?;
+    check_zones(stage)?;
+    lose_a_zone(stage)?;
+    audit(stage)
+}
+
+fn pause(stage: &mut Stage, is_paused: bool) -> Outcome {
+    stage.ask(
+        "set balancing",
+        move |client| async move { client.cluster().set_balancing_paused(is_paused).await },
+    )
+}
+
+fn check_zones(stage: &Stage) -> Outcome {
+    let layout = layout(stage);
+    for entry in &layout.shards {
+        let zones: std::collections::BTreeSet<_> =
+            entry.nodes.iter().filter_map(|name| Some(&layout.node(name)?.zone)).collect();
+        if zones.len() < 3 {
+            return Err(format!("one zone has a majority of shard {}: {:?}", entry.id, entry.nodes));
+        }
+    }
+    Ok(())
+}
+
+fn start_move(stage: &mut Stage, shard: u32, from: usize, to: usize) -> Outcome {
+    let [from, to] = [from, to].map(|node| stage.world.nodes[node].name());
+    stage.ask("move a replica", move |client| {
+        let (from, to) = (from.clone(), to.clone());
+        async move { client.cluster().move_shard(shard, &from, &to).await }
+    })
+}
+
+/// Moves all replicas of a shard to the data nodes.
+fn gather(stage: &mut Stage, shard: u32) -> Outcome {
+    loop {
+        let now = hosts(stage, shard);
+        let from = now.iter().find(|node| !DATA_NODES.contains(node));
+        let Some((from, to)) = from.zip(DATA_NODES.into_iter().find(|node| !now.contains(node))) else {
+            return Ok(());
+        };
+        start_move(stage, shard, *from, to)?;
+        settle(stage)?;
+    }
+}
+
+fn founder_loses_its_disk(stage: &mut Stage, shard: u32) -> Outcome {
+    stage.lose_disk(hosts(stage, shard)[0]);
+    stage.wait(ms(1000))?;
+    settle(stage)
+}
+
+/// The source has to keep its replica and its vote until the target is back.
+fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
+    let now = hosts(stage, shard);
+    let to =
+        DATA_NODES.into_iter().find(|node| !now.contains(node)).ok_or("all data nodes have a replica")?;
+    stage.kept_down.insert(to);
+    stage.world.crash(to, Loss::Nothing);
+    start_move(stage, shard, now[0], to)?;
+    stage.wait(ms(4000))?;
+    stage.kept_down.clear();
+    settle(stage)
+}
+
+/// A namespace exists as soon as its creation is confirmed, though its shard is slow to copy that.
+fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
+    let shard = stage.ask("place a namespace", async |client| place(&client, "trial").await)?;
+    gather(stage, shard)?;
+    stage.ask("delete it", async |client| {
+        unless(Reason::UnknownNamespace, client.with_timeout(SLOW).namespaces().delete("trial").await)
+    })?;
+    let slow = DiskSpeed { latency: (ms(80), ms(90)) };
+    let before = DATA_NODES.map(|node| std::mem::replace(&mut *stage.world.nodes[node].speed.lock(), slow));
+    let found =
+        stage.ask("place it again, and use it", async |client| match place(&client, "trial").await {
+            Err(error) if error.reason() == Some(&Reason::UnknownNamespace) => Ok(None),
+            placed => placed.map(Some),
+        })?;
+    DATA_NODES
+        .into_iter()
+        .zip(before)
+        .for_each(|(node, speed)| *stage.world.nodes[node].speed.lock() = speed);
+    if found == Some(shard) {
+        Ok(())
+    } else {
+        Err(format!("a new namespace was in {found:?}, not in the empty shard {shard}"))
+    }
+}
+
+/// A revocation is confirmed only when the token fails in every shard.
+fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
+    stage.ask("create a user", async |client| {
+        let user = NewUser {
+            password: None,
+            token: Some(("known".into(), token_of(GUEST))),
+            grants: vec![Grant::admin()],
+        };
+        unless(Reason::UserExists, client.users().create(GUEST, user).await)
+    })?;
+    separate(stage, &MEMBERS, &DATA_NODES, true);
+    let lagging = stage.ask("revoke", async |client| {
+        match client.with_timeout(SLOW).users().revoke_token(GUEST, "known").await {
+            Err(error) if error.reason() == Some(&Reason::ShardsLagging) => Ok(true),
+            revoked => revoked.map(|()| false),
+        }
+    })?;
+    if !lagging {
+        return Err("a revocation was confirmed while a shard was cut off".into());
+    }
+    separate(stage, &MEMBERS, &DATA_NODES, false);
+    stage.ask("revoke again", async |client| {
+        unless(Reason::UnknownUser, client.with_timeout(SLOW).users().revoke_token(GUEST, "known").await)
+    })?;
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    let is_refused = stage.ask("use the revoked token", move |_| {
+        let guest = host.connect_with(ms(5000), Seeded::new(host.rng()), GUEST);
+        async move {
+            match guest?.in_namespace("shop").queues().list().await {
+                Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Ok(true),
+                listed => listed.map(|_| false),
+            }
+        }
+    })?;
+    if is_refused { Ok(()) } else { Err("a revoked token still works".into()) }
+}
+
+fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
+    let lead = |stage: &mut Stage, node| {
+        stage.ask_about(node, "transfer the leadership", move |client, name| async move {
+            client.cluster().shard(shard).transfer_leader(Some(&name)).await
+        })
+    };
+    lead(stage, 3)?;
+    separate(stage, &MEMBERS, &[5], true);
+    stage.ask("delete a user", async |client| {
+        unless(Reason::UnknownUser, client.with_timeout(SLOW).users().delete(GUEST).await)
+            .or_else(|e| unless(Reason::ShardsLagging, Err::<(), Error>(e)))
+    })?;
+    lead(stage, 5)?;
+    work(stage)?;
+    separate(stage, &MEMBERS, &[5], false);
+    Ok(())
+}
+
+/// Data shards serve, elect and restart while all members of shard 0 are down.
+fn serve_without_shard_0(stage: &mut Stage) -> Outcome {
+    stage.kept_down.extend(MEMBERS.into_iter().chain([3]));
+    for node in MEMBERS.into_iter().chain(DATA_NODES) {
+        stage.world.crash(node, Loss::Unsynced);
+    }
+    // A new client has to find the shard, and to authenticate.
+    stage.world.start_client(OPERATOR + 1);
+    work(stage)?;
+    work(stage)?;
+    stage.kept_down.clear();
+    settle(stage)
+}
+
+fn upgrade(stage: &mut Stage) -> Outcome {
+    let before = layout(stage).shards;
+    for node in MEMBERS.into_iter().chain(DATA_NODES) {
+        stage.world.nodes[node].install(NEXT);
+        stage.stop(node)?;
+        settle(stage)?;
+        let is_raised = stage.ask("finalize", async |client| {
+            match client.cluster().raise_version(Some(NEXT.writes)).await {
+                Err(error) if error.reason() == Some(&Reason::VersionNotRead) => Ok(false),
+                raised => raised.map(|_| true),
+            }
+        })?;
+        if is_raised != (node == 5) {
+            return Err(format!("after node {node} of 0 to 5 was upgraded, finalizing gave {is_raised}"));
+        }
+    }
+    if layout(stage).shards != before {
+        return Err("a rolling restart moved a replica".into());
+    }
+    stage.until("every shard raises its version", |stage| {
+        before.iter().all(|entry| {
+            replica(stage, 5, entry.id).is_some_and(|it| it.replica.active_version() == NEXT.writes)
+        })
+    })
+}
+
+fn lose_a_zone(stage: &mut Stage) -> Outcome {
+    let zone = 2 * stage.rng.below(3) as usize;
+    for node in [zone, zone + 1] {
+        stage.kept_down.insert(node);
+        stage.world.crash(node, Loss::Unsynced);
+    }
+    work(stage)?;
+    work(stage)?;
+    stage.kept_down.clear();
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! What must hold for the catalogue and for every shard's membership at all times.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_machine::catalogue::Catalogue;
+use quorate_machine::read;
+use quorate_node::shards::Shard;
+
+use crate::drills::harness::{Outcome, ms};
+use crate::world::{NodeHost, World};
+
+const LOOK_INTERVAL: Duration = ms(10);
+/// A deletion is judged this much later, when its removal has certainly been seen.
+const JUDGED_AFTER: Duration = ms(2000);
+
+/// A Raft group: its shard and its cluster id.
+type Group = (u32, [u8; 16]);
+
+/// What the running nodes have shown so far. A drill that loses data starts it anew.
+#[derive(Default)]
+pub(in crate::drills) struct Invariants {
+    looked_at: Duration,
+    catalogues: BTreeMap<u64, Catalogue>,
+    /// The group that the catalogue first named for each shard.
+    founded: BTreeMap<u32, Bytes>,
+    groups: BTreeMap<Group, Seen>,
+    /// By node and number of its process.
+    lives: BTreeMap<(usize, u32), Life>,
+    /// Replicas that have disappeared from running nodes.
+    deleted: Vec<(Duration, Group, u64)>,
+}
+
+#[derive(Default)]
+struct Seen {
+    incarnations: BTreeMap<u64, [u8; 16]>,
+    /// The newest applied membership, with its index.
+    members: (u64, BTreeSet<u64>),
+    /// The index and the voter count of the newest committed membership.
+    voters: (u64, usize),
+    applied: u64,
+    /// The revision that the copy had begun, and its number of steps, by the log index at which that was seen.
+    copies: BTreeMap<u64, (u64, u64)>,
+}
+
+#[derive(Default)]
+struct Life {
+    replicas: BTreeSet<(Group, u64)>,
+    /// What its replicas have to reach before it is ready. Empty once it is.
+    owed: BTreeMap<(Group, u64), u64>,
+}
+
+impl Invariants {
+    pub(in crate::drills) fn look(&mut self, world: &World) -> Outcome {
+        let now = world.elapsed();
+        if now < self.looked_at + LOOK_INTERVAL {
+            return Ok(());
+        }
+        self.looked_at = now;
+        for (id, node) in world.nodes.iter().enumerate().filter(|(_, node)| !node.is_gone()) {
+            self.look_at_node(id, node, now).map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
+        }
+        for (_, group, id) in self.deleted.extract_if(.., |(at, ..)| now >= *at + JUDGED_AFTER) {
+            if self.groups[&group].members.1.contains(&id) {
+                return Err(format!(
+                    "member {id} of shard {} deleted its replica, but is still a member",
+                    group.0
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn look_at_node(&mut self, id: usize, node: &NodeHost, now: Duration) -> Outcome {
+        let Some(service) = node.service() else { return Ok(()) };
+        let (directory, catalogue) = (service.directory(), service.directory().catalogue());
+        let all = directory.replicas();
+        let key = |shard: &Shard| ((shard.id(), shard.replica.me().cluster_id), shard.replica.node_id());
+        let replicas: BTreeSet<_> = all.iter().map(key).collect();
+        let owed = |of: &(Group, u64)| {
+            Some((*of, self.groups.get(&of.0).filter(|it| it.members.1.contains(&of.1))?.applied))
+        };
+        let life = self.lives.entry((id, node.lives())).or_insert_with(|| Life {
+            replicas: BTreeSet::new(),
+            // Some entries may have been committed since the node started.
+            owed: replicas.iter().filter_map(owed).map(|(of, index)| (of, index.saturating_sub(4))).collect(),
+        });
+        self.deleted.extend(life.replicas.difference(&replicas).map(|(group, id)| (now, *group, *id)));
+        life.replicas = replicas;
+        if directory.is_caught_up() {
+            let (owed, name) = (std::mem::take(&mut life.owed), node.name());
+            let counts = |it: &&Shard| {
+                catalogue
+                    .layout
+                    .shard(it.id())
+                    .is_some_and(|it| it.is_active && it.wants(&name) && it.to != name)
+            };
+            let is_behind =
+                |it: &&Shard| owed.get(&key(it)).is_some_and(|index| it.replica.last_index() < *index);
+            if let Some(shard) = all.iter().filter(counts).find(is_behind) {
+                return Err(format!("it is ready, but its replica of shard {} is behind", shard.id()));
+            }
+        }
+        all.iter().try_for_each(|shard| self.look_at_copy(shard).and_then(|()| self.look_at_members(shard)))
+    }
+
+    /// Copies equal the catalogue at their revision and never go back, and no shard is founded twice.
+    fn look_at_copy(&mut self, shard: &Shard) -> Outcome {
+        let (id, state) = (shard.id(), shard.state().read());
+        let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
+        let (index, progress) =
+            (state.applied().last.map_or(0, |it| it.index), read::catalogue_progress(&state));
+        let progress = progress.map_err(|e| e.to_string())?;
+        seen.applied = seen.applied.max(index);
+        let (now, before) =
+            ((progress.begun, progress.steps), seen.copies.range(..=index).next_back().map(|it| *it.1));
+        if before == Some(now) {
+            return Ok(());
+        }
+        if let Some((before, _)) = before.filter(|before| before.0 > now.0) {
+            return Err(format!("the catalogue of shard {id} went back from revision {before} to {}", now.0));
+        }
+        seen.copies.insert(index, now);
+        if !progress.is_whole() || progress.complete == 0 {
+            return Ok(());
+        }
+        let copy = read::catalogue(&state).map_err(|e| e.to_string())?;
+        for entry in copy.layout.shards.iter().filter(|entry| !entry.cluster_id.is_empty() && !entry.was_lost)
+        {
+            if *self.founded.entry(entry.id).or_insert_with(|| entry.cluster_id.clone()) != entry.cluster_id {
+                return Err(format!("shard {} was founded twice", entry.id));
+            }
+        }
+        match self.catalogues.entry(copy.revision).or_insert_with(|| copy.clone()) {
+            known if *known == copy => Ok(()),
+            known => Err(format!("shard {id} has {copy:?}, but another has {known:?}")),
+        }
+    }
+
+    /// No member id is reused, and a move never leaves fewer voters.
+    fn look_at_members(&mut self, shard: &Shard) -> Outcome {
+        let (id, membership) = (shard.id(), shard.replica.membership());
+        let seen = self.groups.entry((id, shard.replica.me().cluster_id)).or_default();
+        seen.members = std::mem::take(&mut seen.members).max(shard.replica.applied_membership());
+        if !membership.committed || membership.is_joint() || membership.index() <= seen.voters.0 {
+            return Ok(());
+        }
+        for member in &membership.members {
+            if *seen.incarnations.entry(member.id).or_insert(member.peer.incarnation)
+                != member.peer.incarnation
+            {
+                return Err(format!("member id {} of shard {id} was used twice", member.id));
+            }
+        }
+        let (before, now) = (seen.voters.1, membership.target().len());
+        seen.voters = (membership.index(), now);
+        if now < before.min(3) {
+            Err(format!("shard {id} went from {before} voters to {now}"))
+        } else {
+            Ok(())
+        }
+    }
+}

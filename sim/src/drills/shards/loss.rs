@@ -1,0 +1,87 @@
+//! Disasters in a cluster with data shards: a data shard loses its majority, then shard 0 does, and then all
+//! disks are lost and a backup is restored.
+
+use quorate_client::{Error, Reason};
+use quorate_machine::Versions;
+
+use super::{Invariants, SLOW, Tenant, add_tenant, audit, hosts, layout, secure, settle, work};
+use crate::drills::harness::{Outcome, Shape, Stage, ms};
+use crate::drills::orders::Books;
+use crate::drills::restore;
+
+pub(in crate::drills) const SHAPE: Shape =
+    Shape { data_nodes: 3, format: Versions::OWN.writes, is_sharded: true };
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    secure(stage)?;
+    add_tenant(stage)?;
+    add_tenant(stage)?;
+    settle(stage)?;
+    // Two of a shard's three nodes, which may hold a majority of other shards too.
+    let mut lost = hosts(stage, stage.tenants[0].shard);
+    lost.remove(stage.rng.below(3) as usize);
+    recover_from(stage, &lost)?;
+    let survivor = stage.rng.below(3) as usize;
+    recover_from(stage, &Vec::from_iter((0..3).filter(|node| *node != survivor)))?;
+    add_tenant(stage)?;
+    settle(stage)?;
+    restore_all(stage)?;
+    audit(stage)
+}
+
+/// Loses the disks of these nodes, and recovers each shard that has no majority left.
+fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
+    // A survivor has every order only if none is under way.
+    let all: Vec<_> = stage.tenants.iter().map(|it| it.books.clone()).chain([stage.books.clone()]).collect();
+    all.iter().for_each(|books| books.is_closed.set(true));
+    stage.wait(ms(3000))?;
+    let shards: Vec<u32> = [0].into_iter().chain(layout(stage).shards.iter().map(|entry| entry.id)).collect();
+    stage.invariants = None;
+    for node in lost {
+        stage.kept_down.insert(*node);
+        stage.lose_disk(*node);
+    }
+    for shard in shards {
+        stage.ask("recover a shard", move |client| async move {
+            let cluster = client.with_timeout(SLOW).cluster().shard(shard);
+            let all = cluster.survivors().await?;
+            let voters: Vec<_> = all.iter().filter(|one| one.voter).collect();
+            if 2 * voters.iter().filter(|one| one.last.is_some()).count() > voters.len() {
+                return Ok(());
+            }
+            match cluster.recover(&all.iter().max_by_key(|one| one.last).expect("a member").name).await {
+                Err(error) if error.reason() != Some(&Reason::MemberUnfit) => Err(error),
+                _ => Err(Error::Closed("the recovery is under way")),
+            }
+        })?;
+    }
+    all.iter().for_each(|books| books.is_closed.set(false));
+    work(stage)?;
+    stage.kept_down.clear();
+    stage.wait(ms(1000))?;
+    settle(stage)?;
+    stage.invariants = Some(Invariants::default());
+    Ok(())
+}
+
+fn restore_all(stage: &mut Stage) -> Outcome {
+    let counts = |books: &Books| (books.published.get(), books.settled.get());
+    let before: Vec<_> = stage.tenants.iter().map(|tenant| counts(&tenant.books)).collect();
+    let backup = restore::back_up(stage)?;
+    work(stage)?;
+    stage.invariants = None;
+    for node in 0..stage.world.nodes.len() {
+        stage.kept_down.insert(node);
+        stage.lose_disk(node);
+    }
+    // Answers that were on their way arrive.
+    stage.wait(ms(100))?;
+    for (Tenant { books, .. }, (published, settled)) in stage.tenants.iter().zip(before) {
+        books.published.set(published);
+        books.settled.set(settled);
+    }
+    restore::from(stage, &backup)?;
+    stage.invariants = Some(Invariants::default());
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! Drills for clusters with data shards. Each namespace runs the order workload, and `invariants` watches all
+//! replicas at every step.
+//!
+//! `chaos` applies random faults and moves, `catalogue` scripts the cases in which a copy of the catalogue
+//! matters, and `loss` covers backup, restore and recovery.
+
+pub(super) mod catalogue;
+pub(super) mod chaos;
+mod invariants;
+pub(super) mod loss;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_client::{Client, Error, Grant, NewUser, Quotas, Reason};
+use quorate_machine::command::{Layout, ShardEntry};
+use quorate_node::shards::Shard;
+
+use super::harness::{OPERATOR, Outcome, Stage, ms};
+use super::orders::{self, Books};
+use crate::world::{ROOT, token_of};
+
+pub(super) use invariants::Invariants;
+
+/// A namespace in a data shard, with the workload that runs in it.
+#[derive(Clone)]
+pub(super) struct Tenant {
+    pub name: &'static str,
+    pub shard: u32,
+    pub books: Rc<Books>,
+}
+
+const NAMES: [&str; 3] = ["shop", "bank", "mail"];
+/// For calls that wait for other shards.
+const SLOW: Duration = ms(20_000);
+
+/// Creates the administrator whose token all clients show.
+fn secure(stage: &mut Stage) -> Outcome {
+    stage.ask("create the first user", async |client| {
+        let user = NewUser {
+            password: None,
+            token: Some(("known".into(), token_of(ROOT))),
+            grants: vec![Grant::admin()],
+        };
+        unless(Reason::UserExists, client.with_timeout(SLOW).users().create(ROOT, user).await)
+    })
+}
+
+/// Takes an error with this reason for the result of an earlier attempt.
+fn unless<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Error> {
+    match result {
+        Err(error) if error.reason() != Some(&reason) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn place(client: &Client, name: &str) -> Result<u32, Error> {
+    let namespaces = client.with_timeout(SLOW).namespaces();
+    unless(Reason::NamespaceExists, namespaces.create_partitioned(name, Quotas::default(), 1).await)?;
+    Ok(namespaces.details(name).await?.shard)
+}
+
+/// Creates the next namespace, and starts its workload.
+fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
+    let name = NAMES[stage.tenants.len()];
+    let shard = stage.ask("place a namespace", move |client| async move { place(&client, name).await })?;
+    stage.ask("create its queues", move |client| orders::open(client.in_namespace(name)))?;
+    let tenant = Tenant { name, shard, books: Rc::default() };
+    let books = Rc::clone(&tenant.books);
+    stage.assign(OPERATOR + 1 + stage.tenants.len(), move |client| {
+        Rc::clone(&books).work(client.in_namespace(name))
+    });
+    stage.tenants.push(tenant.clone());
+    Ok(tenant)
+}
+
+/// Waits until each namespace has settled three more orders.
+fn work(stage: &mut Stage) -> Outcome {
+    for Tenant { name, books, .. } in stage.tenants.clone() {
+        let goal = books.published.get() + 3;
+        stage.until(&format!("{name} goes on"), |_| books.settled.get() >= goal)?;
+    }
+    Ok(())
+}
+
+/// The newest layout that a running node knows.
+fn layout(stage: &Stage) -> Layout {
+    let known = stage.world.nodes.iter().filter_map(|node| Some(node.service()?.directory().catalogue()));
+    known.max_by_key(|catalogue| catalogue.revision).map(|it| it.layout.clone()).unwrap_or_default()
+}
+
+fn index_of(stage: &Stage, name: &str) -> usize {
+    stage.world.nodes.iter().position(|node| node.name() == name).expect("a simulated node")
+}
+
+fn replica(stage: &Stage, node: usize, id: u32) -> Option<Shard> {
+    stage.world.nodes[node].service()?.directory().replica(id)
+}
+
+/// The nodes that are to hold a shard.
+fn hosts(stage: &Stage, id: u32) -> Vec<usize> {
+    layout(stage)
+        .shard(id)
+        .into_iter()
+        .flat_map(|entry| &entry.nodes)
+        .map(|name| index_of(stage, name))
+        .collect()
+}
+
+/// Whether every shard's members are the wanted nodes, and no other running node has a replica.
+fn has_converged(stage: &Stage) -> bool {
+    let layout = layout(stage);
+    let is_met = |entry: &ShardEntry| {
+        let holds = |node: usize| match (
+            replica(stage, node, entry.id),
+            entry.wants(&stage.world.nodes[node].name()),
+        ) {
+            (Some(shard), true) => {
+                let membership = shard.replica.membership();
+                let is_whole = membership.committed && membership.members.len() == entry.nodes.len();
+                is_whole && membership.is_voter(shard.replica.node_id()) && shard.replica.is_in_touch()
+            }
+            (found, is_wanted) => found.is_none() && !is_wanted,
+        };
+        entry.is_active
+            && !entry.is_moving()
+            && entry.nodes.len() == 3
+            && (0..stage.world.nodes.len()).all(holds)
+    };
+    stage.is_whole() && layout.shards.iter().all(is_met)
+}
+
+/// Waits until all shards are whole and the planner has nothing left to do.
+fn settle(stage: &mut Stage) -> Outcome {
+    stage.world.nodes.iter().for_each(|node| node.medium().borrow_mut().trouble.failure = None);
+    stage.ask("the cluster is balanced", async |client| {
+        let layout = client.cluster().layout().await?;
+        let is_calm = layout.shards.iter().all(|it| it.leader.is_some() && !it.is_moving());
+        (is_calm && (layout.paused || layout.planned.is_empty()))
+            .then_some(())
+            .ok_or(Error::Protocol(format!("{layout:?}")))
+    })?;
+    stage
+        .until("the memberships match the catalogue", has_converged)
+        .map_err(|why| format!("{why}; {:?}", layout(stage)))?;
+    work(stage)
+}
+
+/// Ends a drill: no order is missing, and all replicas of each shard are equal and undamaged.
+fn audit(stage: &mut Stage) -> Outcome {
+    settle(stage)?;
+    for Tenant { name, shard, books } in stage.tenants.clone() {
+        books.is_closed.set(true);
+        stage.ask("balance the books", move |client| {
+            let books = Rc::clone(&books);
+            async move {
+                books
+                    .balance(client.in_namespace(name))
+                    .await?
+                    .then_some(())
+                    .ok_or(Error::Closed("orders are open"))
+            }
+        })?;
+        stage.ask("scrub", move |client| async move {
+            for member in client.cluster().shard(shard).members().await?.members.iter().filter(|it| it.voter)
+            {
+                client.cluster().shard(shard).scrub(&member.name, None).await?;
+            }
+            Ok(())
+        })?;
+        stage.until("all replicas have the same state", |stage| {
+            let digest =
+                |node: &usize| replica(stage, *node, shard)?.replica.status().ok().map(|it| it.digest);
+            let digests: Vec<_> = hosts(stage, shard).iter().map(digest).collect();
+            digests.iter().all(|one| one.is_some() && *one == digests[0])
+        })?;
+    }
+    Ok(())
+}
+
+/// Cuts or mends all links between two groups of nodes.
+fn separate(stage: &mut Stage, some: &[usize], others: &[usize], is_cut: bool) {
+    let world = &mut stage.world;
+    for (from, to) in
+        some.iter().flat_map(|one| others.iter().flat_map(move |other| [(*one, *other), (*other, *one)]))
+    {
+        if is_cut {
+            world.net.cut(&mut world.sim, from, to)
+        } else {
+            world.net.mend(&mut world.sim, from, to)
+        }
+    }
+}

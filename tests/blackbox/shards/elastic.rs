@@ -1,0 +1,92 @@
+//! Nodes are added, removed and lost under load.
+
+use super::{add, has_replica, hosts, place, run, shards, start};
+use crate::harness::{Cluster, Load, s, until};
+
+/// The numbers of replicas and of leaders on each node, shard 0 included.
+fn counts(cluster: &Cluster) -> [Vec<usize>; 2] {
+    let all = shards(cluster);
+    let holds = |name: &str| {
+        all.iter().filter(|it| it["nodes"].as_array().is_some_and(|all| all.contains(&name.into()))).count()
+    };
+    let leads = |name: &str| all.iter().filter(|it| it["leader"] == name).count();
+    let names = || cluster.nodes().iter().map(|node| node.name.as_str());
+    [names().map(holds).collect(), names().map(leads).collect()]
+}
+
+fn assert_balanced(cluster: &Cluster) {
+    until("counts within one", s(120), || {
+        run(cluster, "cluster rebalance --wait").ok();
+        let is_even = |counts: &Vec<usize>| {
+            counts.iter().all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1))
+        };
+        counts(cluster).iter().all(is_even).then_some(())
+    });
+}
+
+fn grow_and_shrink(shards: u64) {
+    let mut cluster = start(0, &[]);
+    (1..=shards).for_each(|nth| assert_eq!(place(&cluster, &format!("team{nth}")), nth));
+    cluster.use_namespace("team1");
+    let load = Load::start(&cluster, &cluster.endpoints());
+    let mut gaps = vec![load.gap(|| {
+        (0..3).for_each(|_| drop(add(&mut cluster, &[])));
+        assert_balanced(&cluster);
+    })];
+    for index in (3..6).rev() {
+        gaps.push(load.gap(|| drop(run(&cluster, &format!("cluster remove n{}", index + 1)).ok())));
+        cluster.node(index).wait_end(s(30)).fails(8, &["was removed from the cluster"]);
+        cluster.forget(index);
+    }
+    assert_balanced(&cluster);
+    println!("longest gaps: {gaps:?}");
+    load.judge(&cluster);
+}
+
+#[test]
+fn three_nodes_become_six_and_three_again_under_load() {
+    grow_and_shrink(4);
+}
+
+#[test]
+#[ignore = "full tier: 39 replicas"]
+fn three_nodes_with_twelve_shards_become_six_and_three_again_under_load() {
+    grow_and_shrink(12);
+}
+
+#[test]
+fn lost_node_is_replaced_unaided_and_deletes_its_old_replica_when_it_returns() {
+    let mut cluster = start(2, &["--replace-after", "5s"]);
+    let shard = place(&cluster, "shop");
+    run(&cluster, "cluster rebalance --pause").ok();
+    run(&cluster, "publish q kept --namespace shop").ok();
+    let lost = hosts(&cluster, shard).pop().expect("a host");
+    cluster.kill(lost);
+    until("three other replicas", s(60), || {
+        let now = &shards(&cluster)[1];
+        (!hosts(&cluster, shard).contains(&lost) && now["state"] == "active" && now["tolerance"] == 1)
+            .then_some(())
+    });
+    let metrics = cluster.nodes().iter().enumerate().filter(|(index, _)| *index != lost);
+    let metrics: String = metrics.map(|(_, node)| node.get("/metrics").1).collect();
+    assert!(metrics.contains("quorate_nodes{state=\"down\"} 1.0\n"), "{metrics}");
+    assert!(metrics.contains("quorate_queue_length{shard=\"1\",queue_namespace=\"shop\""), "{metrics}");
+    cluster.restart(lost);
+    until("the old replica is deleted", s(30), || (!has_replica(&cluster, lost, shard)).then_some(()));
+    assert_eq!(run(&cluster, "receive q --count 1 --body --namespace shop").ok().stdout, "kept\n");
+}
+
+#[test]
+fn damaged_replica_stops_the_node_and_rejoin_sets_only_that_one_aside() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (shard, other) = (place(&cluster, "shop"), place(&cluster, "bank"));
+    let dir = cluster.nodes()[2].data_dir.clone();
+    cluster.kill(2);
+    std::fs::remove_dir_all(dir.join(format!("shards/{shard}/log"))).expect("the log is removed");
+    cluster.node(2).start_in_vain().fails(1, &[&format!("shards/{shard}")]);
+    cluster.set_flags(&["--rejoin"]);
+    cluster.restart(2);
+    cluster.converge();
+    assert!(dir.join(format!("shards/{shard}.aside-1")).exists());
+    assert!(!dir.join(format!("shards/{other}.aside-1")).exists() && !dir.join("aside-1").exists());
+}

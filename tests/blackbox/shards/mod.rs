@@ -1,0 +1,74 @@
+//! Tests clusters with data shards and data nodes.
+
+mod access;
+mod disasters;
+mod elastic;
+mod routing;
+
+use serde_json::Value;
+
+use crate::harness::{Cluster, Output, s, until};
+
+pub fn run(cluster: &Cluster, line: &str) -> Output {
+    cluster.command(&line.split(' ').collect::<Vec<_>>()).timeout(s(120)).run()
+}
+
+/// Three members, of which the first limits shard 0 to them, and so many data nodes.
+fn start(data_nodes: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start(3, &[&["--voters-max", "3"], flags].concat());
+    (0..data_nodes).for_each(|_| drop(add(&mut cluster, flags)));
+    cluster
+}
+
+/// Starts another node, and returns its name.
+fn add(cluster: &mut Cluster, flags: &[&str]) -> String {
+    let name = format!("n{}", cluster.nodes().len() + 1);
+    let index = cluster.add(&name);
+    let all =
+        cluster.nodes()[index].flags().iter().cloned().chain(flags.iter().map(|flag| (*flag).to_owned()));
+    let all = all.collect();
+    cluster.node(index).set_flags(all);
+    cluster.restart(index);
+    until("the node is ready", s(60), || (cluster.nodes()[index].get("/readyz").0 == 200).then_some(()));
+    name
+}
+
+/// Creates a namespace in a data shard with a queue `q`, and returns the shard.
+pub fn place(cluster: &Cluster, name: &str) -> u64 {
+    let created = run(cluster, &format!("namespace create {name} --partitions 1 --timeout 60s -o json")).ok();
+    run(cluster, &format!("queue create q --namespace {name}")).ok();
+    created.json()["shard"].as_u64().expect("a shard")
+}
+
+fn shards(cluster: &Cluster) -> Vec<Value> {
+    run(cluster, "shard list -o json").ok().lines()
+}
+
+/// The indexes of the nodes that are to hold a shard.
+fn hosts(cluster: &Cluster, shard: u64) -> Vec<usize> {
+    let found = shards(cluster).into_iter().find(|one| one["shard"] == shard).expect("the shard");
+    let has = |index: &usize| {
+        found["nodes"]
+            .as_array()
+            .is_some_and(|all| all.contains(&cluster.nodes()[*index].name.as_str().into()))
+    };
+    (0..cluster.nodes().len()).filter(has).collect()
+}
+
+/// Pauses balancing, and moves a shard to these nodes.
+fn pin(cluster: &Cluster, shard: u64, wanted: [usize; 3]) {
+    run(cluster, "cluster rebalance --wait").ok();
+    run(cluster, "cluster rebalance --pause").ok();
+    loop {
+        let now = hosts(cluster, shard);
+        let from = now.iter().find(|index| !wanted.contains(index));
+        let Some((from, to)) = from.zip(wanted.iter().find(|index| !now.contains(index))) else { return };
+        let (from, to) = (format!("n{}", from + 1), format!("n{}", to + 1));
+        let moved = run(cluster, &format!("shard move {shard} --from {from} --to {to} -o json")).ok().json();
+        assert_eq!(moved, serde_json::json!({ "shard": shard, "from": from, "to": to }));
+    }
+}
+
+fn has_replica(cluster: &Cluster, index: usize, shard: u64) -> bool {
+    cluster.nodes()[index].data_dir.join(format!("shards/{shard}")).exists()
+}

@@ -1,0 +1,119 @@
+//! Requests reach a namespace's shard through any node.
+
+use quorate_client::{Client, Reason};
+use quorate_proto::v1::kv_client::KvClient;
+use quorate_proto::{SHARD_HEADER, v1};
+use serde_json::json;
+use tonic_types::StatusExt as _;
+
+use super::{has_replica, pin, place, run, shards, start};
+use crate::harness::curl::Curl;
+use crate::harness::{Cluster, Command, runtime, s, until};
+
+#[test]
+fn every_protocol_works_through_a_node_without_the_replica() {
+    let cluster = start(1, &[]);
+    let shard = place(&cluster, "shop");
+    pin(&cluster, shard, [1, 2, 3]);
+    until("n1 deletes its replica", s(30), || (!has_replica(&cluster, 0, shard)).then_some(()));
+    run(&cluster, "queue create q").ok();
+    // n1 has no replica of the data shard, and n4 none of shard 0.
+    for (index, namespace) in [(0, "shop"), (3, "default")] {
+        let node = &cluster.nodes()[index];
+        let http = Curl::new(&node.http_addr);
+        http.ok(&format!("POST /v1/queues/q/messages?namespace={namespace}"), "by-http");
+        let cli = |line: &str| {
+            let args: Vec<_> = line.split(' ').chain(["--namespace", namespace]).collect();
+            Command::new(&format!("http://{}", node.client_addr), &args).run().ok().stdout
+        };
+        cli("publish q by-grpc");
+        assert_eq!(cli("receive q --count 2 --body"), "by-http\nby-grpc\n");
+        let listed = http.get("/v1/namespaces")["namespaces"].clone();
+        assert_eq!(
+            [&listed[1]["name"], &listed[1]["shard"], &listed[1]["queues"]],
+            [&json!("shop"), &json!(shard), &json!(1)]
+        );
+        assert_eq!(http.get("/api/queues/shop/q")["messages"], 0);
+        http.call("GET /api/queues", "").fails(400, "several shards");
+        assert_eq!(http.get("/v1/shards")["nodes"][3]["data_node"], true);
+    }
+    let audit = run(&cluster, "audit -o json").ok().lines();
+    let created: Vec<_> =
+        audit.iter().filter(|act| act["act"] == "create-queue").map(|act| act["shard"].clone()).collect();
+    assert_eq!(created, [json!(shard), json!(0)], "each shard records its own, and they are merged by time");
+}
+
+#[test]
+fn generated_client_needs_the_right_shard_header() {
+    let cluster = start(1, &[]);
+    let shard = place(&cluster, "shop");
+    pin(&cluster, shard, [1, 2, 3]);
+    runtime().block_on(async {
+        let mut kv = KvClient::connect(format!("http://{}", cluster.nodes()[0].client_addr))
+            .await
+            .expect("a connection");
+        let mut get = async |namespace: &str, header: Option<&str>| {
+            let keys = vec!["k".into()];
+            let mut request = tonic::Request::new(v1::GetKvRequest { namespace: namespace.into(), keys });
+            header.map(|id| request.metadata_mut().insert(SHARD_HEADER, id.parse().expect("a header")));
+            let info =
+                kv.get(request).await.err().map(|status| status.get_details_error_info().expect("details"));
+            info.map(|info| format!("{} {}", info.reason, info.metadata["shard"]))
+        };
+        assert_eq!(get("shop", Some("1")).await, None);
+        assert_eq!(get("default", None).await, None);
+        assert_eq!(get("shop", None).await.as_deref(), Some("CLIENT_TOO_OLD 1"));
+        assert_eq!(get("default", Some("1")).await.as_deref(), Some("WRONG_SHARD 0"));
+        for wrong in ["0", "7", "one"] {
+            assert_eq!(get("shop", Some(wrong)).await.as_deref(), Some("WRONG_SHARD 1"));
+        }
+    });
+}
+
+#[test]
+fn deleted_namespace_comes_back_in_any_shard_without_reusing_positions() {
+    let cluster = Cluster::start(1, &[]);
+    let client: Client = cluster.client(s(30)).in_namespace("shop");
+    let publish =
+        || run(&cluster, "publish q x --namespace shop -o json").ok().json()["last_position"].as_u64();
+    let (shard, rt) = (place(&cluster, "shop"), runtime());
+    let first = publish();
+    assert_eq!(rt.block_on(client.queues().list()).expect("the queues").len(), 1);
+    run(&cluster, "namespace create shop").fails(1, &["NAMESPACE_EXISTS"]);
+    run(&cluster, "namespace delete shop").fails(1, &["NAMESPACE_IN_USE"]);
+    run(&cluster, "namespace update shop --max-queues 1").ok();
+    run(&cluster, "queue create other --namespace shop").fails(1, &["QUOTA_REACHED"]);
+    run(&cluster, "queue delete q --namespace shop --yes").ok();
+    run(&cluster, "namespace delete shop").ok();
+    let gone = rt.block_on(client.queues().list()).expect_err("it was deleted");
+    assert_eq!(gone.reason(), Some(&Reason::UnknownNamespace));
+    run(&cluster, "namespace create shop").ok();
+    run(&cluster, "queue create q --namespace shop").ok();
+    assert!(publish() > first);
+    assert_eq!(rt.block_on(client.namespaces().locate("shop")).expect("an answer"), [0]);
+    assert_eq!(place(&cluster, "bank"), shard, "an empty shard is used again");
+}
+
+#[test]
+fn namespaces_share_shards_at_the_limit_and_refused_ones_leave_none_behind() {
+    let cluster = Cluster::start(1, &["--shards-per-node", "2"]);
+    run(&cluster, "namespace create default --partitions 1").fails(1, &["NAMESPACE_EXISTS"]);
+    run(&cluster, "namespace create a/b --partitions 1").fails(1, &["INVALID"]);
+    assert_eq!(shards(&cluster).len(), 1);
+    let first = run(&cluster, "namespace create a --partitions 1").ok();
+    assert!(first.stderr.contains("no point-in-time recovery"), "{}", first.stderr);
+    assert_eq!(["b", "c", "d"].map(|name| place(&cluster, name)), [2, 1, 2]);
+    let (file, other) =
+        (cluster.file("all.yaml", run(&cluster, "export").ok().stdout), Cluster::start(1, &[]));
+    run(&other, &format!("import {file}")).ok();
+    assert_eq!(
+        run(&other, "namespace show b -o json").ok().json()["shard"],
+        2,
+        "definitions keep the placement"
+    );
+    run(&cluster, "shard move 0 --from n1 --to n1").fails(1, &["UNKNOWN_SHARD"]);
+    run(&cluster, "shard move 1 --from n1 --to n9").fails(1, &["UNKNOWN_MEMBER"]);
+    run(&cluster, "shard move 1 --from n1 --to n1").fails(1, &["already has a replica"]);
+    run(&cluster, "cluster transfer-leader --shard 9").fails(1, &["UNKNOWN_SHARD"]);
+    run(&cluster, "cluster remove n1").fails(1, &["last voting member"]);
+}

@@ -1,0 +1,34 @@
+//! Triggers the alerts for data shards in a five-node cluster.
+
+use std::future::ready;
+use std::path::Path;
+
+use super::cluster::Cluster;
+use super::prometheus::Prometheus;
+
+/// As which they are scraped.
+pub const JOB: &str = "shards";
+
+/// The nodes, which do not run yet.
+pub fn prepare(dir: &Path, program: &Path) -> Cluster {
+    Cluster::prepare(dir, JOB, program, 5, &[])
+}
+
+/// Shard 1 loses its majority and is asked to move. Then shard 0 loses its majority too.
+pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
+    let [_, n2, n3, _, n5] = &cluster.nodes[..] else { unreachable!("there are five") };
+    cluster.start(&[0, 1, 2, 3, 4]).await;
+    // The first shard goes to n1, n2 and n3.
+    cluster.insist("namespace create busy --partitions 1").await;
+    let two = async {
+        n2.kill().await;
+        n3.kill().await;
+    };
+    prometheus.fires(JOB, &["QuorateNodeDown"], two).await;
+    prometheus.fires(JOB, &["QuorateShardsLagging"], cluster.insist("cluster rebalance --pause")).await;
+    let _moving = cluster.spawn("shard move 1 --from n1 --to n4");
+    prometheus.fires(JOB, &["QuorateShardStuck"], ready(())).await;
+    prometheus.fires(JOB, &["QuorateCatalogueOld"], n5.kill()).await;
+    let alerts = ["QuorateCatalogueOld", "QuorateNodeDown", "QuorateShardsLagging", "QuorateShardStuck"];
+    prometheus.ends(JOB, &alerts, cluster.start(&[1, 2, 4])).await;
+}
