@@ -40,7 +40,7 @@ prepare() {
 lint() {
     venv
     cd "$here"
-    local scripts=("$root/docs/site/stage.py" "$root/helm/image/notices.py")
+    local scripts=("$root/docs/site/stage.py" "$root/helm/image/notices.py" "$root/bench/scale.py")
     local paths=(. "$root/bench/clients" "$root/tests/conformance" "${scripts[@]}")
     "$bin/ruff" check --config pyproject.toml "${paths[@]}"
     "$bin/ruff" format --config pyproject.toml --check "${paths[@]}"

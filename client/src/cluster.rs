@@ -58,7 +58,7 @@ impl Cluster {
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
-    /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving nodes are replaced either way.
+    /// Pauses or resumes balancing of replicas and leaders. Lost and leaving nodes are still replaced.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
@@ -66,7 +66,7 @@ impl Cluster {
         self.calls.at_shard(0).read(v1::SetBalancingRequest { paused }).await.map(drop)
     }
 
-    /// Starts or stops moving all replicas of data shards off a node. [`remove`](Self::remove) starts that too.
+    /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also starts it.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;

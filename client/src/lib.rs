@@ -85,6 +85,7 @@ mod queue;
 mod queues;
 mod random;
 mod reader;
+mod reason;
 mod redirects;
 mod request;
 mod router;

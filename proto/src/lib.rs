@@ -43,6 +43,6 @@ pub const REDIRECT_HEADER: &str = "quorate-redirect";
 /// request despite [`REDIRECT_HEADER`].
 pub const UNREACHABLE_HEADER: &str = "quorate-unreachable";
 
-/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a namespace in
-/// another shard gets `CLIENT_TOO_OLD`. With a wrong id it gets `WRONG_SHARD`, whose detail `shard` is right.
+/// The id of the shard that a request is for. Without it, a request is for shard 0, and one for a namespace
+/// in another shard gets `CLIENT_TOO_OLD`. A wrong id gets `WRONG_SHARD`, with the right one in `shard`.
 pub const SHARD_HEADER: &str = "quorate-shard";

@@ -213,7 +213,7 @@ fn texts(dir: &str, end: &str) -> Vec<String> {
 #[test]
 fn protocol_docs_list_every_client_error_reason() {
     let page = page();
-    let list = fs::read_to_string(root().join("client/src/error.rs")).expect("the client's reasons");
+    let list = fs::read_to_string(root().join("client/src/reason.rs")).expect("the client's reasons");
     let (_, list) = list.split_once("\nreasons! {").expect("the list of reasons");
     let (list, _) = list.split_once("\n}\n").expect("the end of the list");
     let reasons: Vec<&str> = list.split('"').skip(1).step_by(2).collect();

@@ -121,10 +121,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Move { id, from, to, options } => {
             let cluster = options.client()?.cluster();
             cluster.move_shard(id, &from, &to).await?;
-            // The node that answers may not have heard of the move yet.
-            let has_arrived =
-                |it: &ShardInfo| it.id == id && it.nodes.contains(&to) && it.to.as_ref() != Some(&to);
-            let layout = wait(&cluster, |layout| layout.shards.iter().any(has_arrived)).await?;
+            let layout = await_move(&cluster, id, &to).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "shard": id, "from": from, "to": to })),
                 Format::Table if layout.paused => {
@@ -141,11 +138,26 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             wait(&cluster, |layout| layout.shards.iter().any(|it| it.id == id && it.active)).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "shard": id, "founder": on })),
-                Format::Table => {
-                    print_line(&format!("shard {id} runs on {on}, and gets its other replicas next"))
-                }
+                Format::Table => print_line(&format!(
+                    "shard {id} runs on {on}: from the backup that was restored there, or else empty"
+                )),
             }
         }
+    }
+}
+
+async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, Failure> {
+    let shard =
+        |layout: &Layout| layout.shards.iter().find(|it| it.id == id && it.nodes.contains(to)).cloned();
+    // The node that answers may not have heard of the move yet.
+    wait(cluster, |layout| shard(layout).is_some()).await?;
+    let layout = wait(cluster, |layout| shard(layout).is_none_or(|it| it.to.as_ref() != Some(to))).await?;
+    match shard(&layout) {
+        Some(_) => Ok(layout),
+        None => Err(Failure::new(
+            format!("the move of shard {id} to {to} was given up"),
+            "see `quorate shard list`",
+        )),
     }
 }
 

@@ -117,6 +117,8 @@ struct Inner {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<InflightSnapshots>,
     arriving: Arriving,
+    /// Whether it was shut down.
+    is_shut_down: watch::Sender<bool>,
     upkeep: watch::Sender<crate::upkeep::Last>,
     upkeep_asked_at: Mutex<tokio::time::Instant>,
     wall_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -222,6 +224,13 @@ impl Replica {
     /// Returns why the process must end rather than stay without the replica, if it ever must.
     pub async fn ended(&self) -> Fatal {
         self.0.gate.end().reached().await
+    }
+
+    /// Returns when the replica is shut down. A call of a leader that has vanished never ends by itself, and
+    /// would keep the replica's files open.
+    pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut is_shut_down = self.0.is_shut_down.subscribe();
+        async move { drop(is_shut_down.wait_for(|it| *it).await) }
     }
 
     /// A majority has decided that this node is no member any more.
@@ -337,6 +346,7 @@ impl Replica {
 
     /// Stops the replica and its tasks; what was taken and not answered is answered «unknown».
     pub async fn shutdown(&self) {
+        self.0.is_shut_down.send_replace(true);
         if let Err(e) = self.0.raft.shutdown().await {
             tracing::error!("a replica task failed: {e}");
         }

@@ -281,13 +281,13 @@ impl Peer for PeerApi {
             .take_while(|request| futures::future::ready(request.is_ok()))
             .filter_map(|request| futures::future::ready(request.ok()));
         let mut batches = InBatches::default();
-        let rest = rest.map(move |request| batches.pass(request));
+        let rest = rest.map(move |request| batches.pass(request)).take_until(replica.shut_down());
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.answered();
             answer.map(append_answer).map_err(fatal)
         });
-        Ok(Response::new(answers.boxed()))
+        Ok(Response::new(answers.take_until(replica.shut_down()).boxed()))
     }
 
     async fn heartbeat(
@@ -336,8 +336,11 @@ impl Peer for PeerApi {
             return Err(incomplete("head"));
         };
         let replica = self.replica(head.route.take())?;
-        let answer = snapshot::receive(&replica, head, parts).await?;
-        Ok(Response::new(answer))
+        tokio::select! {
+            biased;
+            answer = snapshot::receive(&replica, head, parts) => answer.map(Response::new),
+            () = replica.shut_down() => Err(Status::unavailable("the replica has stopped")),
+        }
     }
 
     async fn transfer_leader(

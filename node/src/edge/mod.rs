@@ -2,7 +2,6 @@
 //! encodes responses.
 
 mod credentials;
-pub mod directory;
 pub mod forward;
 pub mod grpc;
 pub mod http;

@@ -19,7 +19,7 @@ use quorate_raft::{End, Fatal, Joiner, TakenIn};
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::identity::{FORMAT, Identity};
 use quorate_storage::{DataDir, Error, shard_dirs};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Base, Running};
 use crate::cluster::directory::{Directory, is_listed};
@@ -300,7 +300,7 @@ impl Keeper {
             }
             let is_superseded = match catalogue.layout.shard(id) {
                 None => id <= catalogue.layout.last_shard,
-                // Until another group has a leader, this may be a restored replica that is to found the shard.
+                // Until another group has a leader, this restored replica may yet found the shard.
                 Some(entry) => {
                     !entry.cluster_id.is_empty() && directory.ask_hosts(id).await.is_some_and(|it| it.leads)
                 }
@@ -314,7 +314,7 @@ impl Keeper {
 
     /// Retries until it is done. A response on its way may hold the files a little longer than the replica.
     async fn dispose(&self, id: ShardId, then: Then) {
-        let Base { config, parts, .. } = &self.0.base;
+        let (Base { config, parts, .. }, began) = (&self.0.base, Instant::now());
         loop {
             let root = config.data_dir.clone();
             let done = match then {
@@ -345,7 +345,9 @@ impl Keeper {
             };
             match done {
                 Ok(()) => return,
-                Err(StartError::Storage(Error::InUse { .. })) => sleep(LOOK_INTERVAL).await,
+                Err(StartError::Storage(Error::InUse { .. })) if began.elapsed() < RETRY => {
+                    sleep(LOOK_INTERVAL).await
+                }
                 Err(e) => {
                     tracing::warn!(shard = id, "failed to clean up after a replica, will retry: {e}");
                     sleep(RETRY).await;

@@ -145,7 +145,7 @@ impl Service {
         done
     }
 
-    /// Moves a node's replicas of data shards away. Returns true if it was a data node, which is then removed.
+    /// Moves a node's data shard replicas away. Returns true for a data node, which is then removed.
     async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
         let directory = &self.0.directory;
         if directory.catalogue_with(self.shard(context)?).revision == 0 {
@@ -155,7 +155,7 @@ impl Service {
             match directory.set_leaving(name, true).await? {
                 0 => directory.remove_data_node(name).await,
                 left => Err(CatalogueError::Busy(format!(
-                    "{name} is leaving, and still has {left} replicas to move"
+                    "{name} is leaving, but {left} shards may still need it"
                 ))),
             }
         };

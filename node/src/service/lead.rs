@@ -12,6 +12,14 @@ use super::{Context, Service};
 const DRAIN_TIMEOUT: Duration = HAND_OVER_TIMEOUT.saturating_add(Duration::from_secs(1));
 
 impl Service {
+    /// The error for a name that no member of the context's shard has.
+    pub(super) fn no_member(&self, context: &Context, name: &str) -> LeadError {
+        match self.0.directory.catalogue().layout.node(name) {
+            Some(_) => Unfit::new(name, &format!("has no replica of shard {}", context.shard())).into(),
+            None => LeadError::UnknownMember(name.to_owned()),
+        }
+    }
+
     /// Lets the member of this name lead; none named: the one whose log is longest, of those whose disks are
     /// well. If `instead_of` is somebody who does not lead any more, nothing is done: that was asked for
     /// before. Returns the leader's name.
@@ -34,7 +42,7 @@ impl Service {
         let membership = shard.replica.membership();
         let successor = match to {
             "" => shard.replica.successor().and_then(|id| membership.members.iter().find(|m| m.id == id)),
-            name => Some(named(&membership, name)?),
+            name => Some(named(&membership, name).map_err(|_| self.no_member(context, name))?),
         };
         let Some(Member { id, peer }) = successor else {
             return Err(Unfit::new(&me.name, "remains the leader: no other voter is available").into());

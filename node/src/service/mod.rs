@@ -198,8 +198,8 @@ impl Service {
     }
 
     /// What a node needs to take requests, and whether it has it. A node that is drained counts as unready:
-    /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does not
-    /// take every node out of a load balancer.
+    /// it is about to be taken down. One shard with a leader is enough, so that the outage of another does
+    /// not take every node out of a load balancer.
     pub fn readiness(&self) -> [(&'static str, bool); 6] {
         let (directory, all) = (&self.0.directory, self.all_served());
         let is_confirmed = directory.is_data_node() && directory.is_confirmed_within(CONFIRMED_WITHIN);

@@ -58,7 +58,7 @@ impl Service {
     pub async fn recover(&self, context: &Context, name: &str) -> Result<(), LeadError> {
         let survivors = self.survivors(context).await?;
         let chosen = survivors.iter().filter(|one| one.name == name).max_by_key(|one| one.id);
-        let chosen = chosen.ok_or_else(|| LeadError::UnknownMember(name.to_owned()))?;
+        let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
         if let Some(why) = unfit(chosen, &survivors) {
             return Err(Unfit::new(name, &why).into());
         }

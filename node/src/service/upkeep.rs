@@ -29,7 +29,7 @@ impl Service {
         let shard = self.shard(context)?;
         let me = shard.replica.me();
         let membership = shard.replica.membership();
-        let Member { id, peer } = named(&membership, name)?;
+        let Member { id, peer } = named(&membership, name).map_err(|_| self.no_member(context, name))?;
         let so_far = match *id == me.node_id {
             true => shard.replica.upkeep(upkeep).await,
             false => ask_for_upkeep(&self.0.transport, me, (*id, &peer.peer_addr), upkeep, ASK_TIMEOUT).await,

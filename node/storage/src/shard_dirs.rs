@@ -1,5 +1,5 @@
-//! The directories of a node's replicas of data shards. Each is a complete data directory, `shards/<id>`, with
-//! an identity of its own. Shard 0 has the root.
+//! The directories of a node's replicas of data shards. Each is a complete data directory, `shards/<id>`,
+//! with its own identity. Shard 0 has the root.
 
 use std::fs;
 use std::path::{Path, PathBuf};

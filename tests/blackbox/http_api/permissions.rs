@@ -30,6 +30,7 @@ const SCHEDULE: &str = r#"{"cron":"0 0 1 1 *","queue":"q","message":{"body":""}}
 const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET /v1/openapi.json", "", Anyone),
     ("GET /v1/cluster", "", User),
+    ("GET /v1/shards", "", User),
     ("GET /v1/session", "", User),
     ("POST /v1/session", "", User),
     ("DELETE /v1/session", "", User),
@@ -89,6 +90,8 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("PUT /v1/queues/{queue}", "", Grant("manage")),
     ("DELETE /v1/queues/{queue}", "", Grant("manage")),
     ("GET /v1/audit", "", Admin),
+    ("PUT /v1/cluster/balancing", r#"{"paused":false}"#, Admin),
+    ("POST /v1/shards/{shard}/move", r#"{"from":"a","to":"b"}"#, Admin),
     ("POST /v1/cluster/leader", "", Admin),
     ("PATCH /v1/cluster/members/{member}", r#"{"drained":false}"#, Admin),
     ("DELETE /v1/cluster/members/{member}", "", Admin),
@@ -107,7 +110,7 @@ fn call(api: &Curl, route: &str, body: &str) -> Reply {
     let part = |part: &str| match part {
         "{queue}" => "q".to_owned(),
         "{subscription}" => "default".into(),
-        "{position}" => "1".into(),
+        "{position}" | "{shard}" => "1".into(),
         "{exchange}" => "amq.topic".into(),
         _ => part.replace(['{', '}'], ""),
     };

@@ -30,7 +30,8 @@ fn revoked_token_fails_in_every_shard_or_the_lagging_ones_are_named() {
         .fails(1, &["SHARDS_LAGGING", "confirmed it: 1"]);
     let listed = run(&cluster, &format!("namespace list -o json {root}")).ok().lines();
     assert!(listed[1]["queues"].is_null(), "an unknown count is not zero: {listed:?}");
-    run(&cluster, &format!("cluster status {root}")).fails(4, &["shard 1 has no quorum"]);
+    let status = run(&cluster, &format!("cluster status {root}"));
+    assert!(status.code == 4 && status.stderr.contains("shard 1 has no quorum"), "{}", status.stderr);
     cluster.restart(3);
     run(&cluster, &format!("publish q x --namespace shop {root}")).ok();
     run(&cluster, &format!("publish q x --namespace shop {two}")).fails(1, &["UNAUTHENTICATED"]);

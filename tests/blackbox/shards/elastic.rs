@@ -77,6 +77,24 @@ fn lost_node_is_replaced_unaided_and_deletes_its_old_replica_when_it_returns() {
 }
 
 #[test]
+fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
+    let mut cluster = start(2, &["--replace-after", "5s"]);
+    super::pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
+    run(&cluster, "cluster transfer-leader n1 --shard 1").fails(1, &["n1 has no replica of shard 1"]);
+    until("n3 leads", s(30), || {
+        (run(&cluster, "cluster transfer-leader n3 --shard 1").code == 0).then_some(())
+    });
+    [3, 4].into_iter().for_each(|index| cluster.kill(index));
+    let client = cluster.client(s(10));
+    let refused =
+        crate::harness::runtime().block_on(client.cluster().remove("n5")).expect_err("shard 1 needs it");
+    assert!(refused.to_string().contains("may still need it"), "{refused}");
+    assert_eq!((hosts(&cluster, 1), run(&cluster, "cluster status").code), (vec![2, 3, 4], 4));
+    cluster.restart(4);
+    run(&cluster, "publish q x --namespace shop").ok();
+}
+
+#[test]
 fn damaged_replica_stops_the_node_and_rejoin_sets_only_that_one_aside() {
     let mut cluster = Cluster::start(3, &[]);
     let (shard, other) = (place(&cluster, "shop"), place(&cluster, "bank"));

@@ -16,14 +16,14 @@ Examples:
   Wait until a new node has its share:
     quorate cluster rebalance --wait
 
-The cluster balances itself. Without --dry-run or --pause, this command resumes
-balancing if it is paused. Lost and leaving nodes are replaced even then.
+The cluster balances itself unless it is paused. Lost and leaving nodes are
+replaced even then.
 ")]
 pub(crate) struct Args {
-    /// Only list the moves.
+    /// Only list the moves, which is the default.
     #[arg(long, group = "mode")]
     dry_run: bool,
-    /// Wait until no move is under way or planned.
+    /// Wait until no move is under way or, unless balancing is paused, planned.
     #[arg(long, group = "mode")]
     wait: bool,
     /// Start no further moves for balance. Those under way are completed.
@@ -39,14 +39,14 @@ pub(crate) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let cluster = args.options.client()?.cluster();
     let mut layout = cluster.layout().await?;
-    if args.pause || args.resume || layout.paused && !args.dry_run {
+    if args.pause || args.resume {
         cluster.set_balancing_paused(args.pause).await?;
         layout.paused = args.pause;
     }
     if args.wait {
         // An election hides a shard from the plan for a moment.
         let is_calm = |now: &Layout| now.shards.iter().all(|it| !it.is_moving() && it.leader.is_some());
-        layout = wait(&cluster, |now| now.planned.is_empty() && is_calm(now)).await?;
+        layout = wait(&cluster, |now| (now.paused || now.planned.is_empty()) && is_calm(now)).await?;
     }
     print(&layout, args.options.output)
 }

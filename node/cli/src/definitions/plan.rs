@@ -143,9 +143,9 @@ impl Plan {
             .is_some_and(|count| count != 1 || there.is_some_and(|it| it.partitions.is_none()))
         {
             let what = format!(
-                "namespace {name}: partitions must be 1, and cannot be set for a namespace in shard 0"
+                "namespace {name}: partitions must be 1, and can only be set when a namespace is created"
             );
-            return Err(Failure::new(what, "remove `partitions` from the file, or use a new namespace"));
+            return Err(Failure::new(what, "correct or remove `partitions`"));
         }
         let action = |quotas| match there {
             Some(_) => Action::UpdateNamespace(quotas),

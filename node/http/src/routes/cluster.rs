@@ -20,7 +20,7 @@ pub const ROUTES: &[Route] = routes![cluster_status, transfer_leader, drain, rem
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct MemberReport {
-    /// In shard 0: `leader`, `follower`, `learner` or `candidate`. A data node has `data`, and no log figures.
+    /// In shard 0: `leader`, `follower`, `learner` or `candidate`. A data node has `data` and no log figures.
     role: String,
     term: u64,
     /// The index of the last entry in its log.

@@ -74,7 +74,6 @@ impl Replica {
         let heard = Arc::<Heard>::default();
         let (end, meters) = (gate.end().clone(), network.meters.clone());
         let watcher = leadership::watch(raft.clone(), me.node_id, heard.leader(), told, end, meters);
-        let tasks = Mutex::new(vec![tokio::spawn(watcher)]);
         let health = Health::new(log.clone(), state.clone(), settings.silent_after());
         let replica = Self(Arc::new(Inner {
             shard: me.shard,
@@ -92,7 +91,8 @@ impl Replica {
             heard,
             resets,
             refusal: watch::Sender::new(None),
-            tasks,
+            tasks: Mutex::new(vec![tokio::spawn(watcher)]),
+            is_shut_down: watch::Sender::new(false),
             under_way,
             arriving: Default::default(),
             upkeep: watch::Sender::new(None),

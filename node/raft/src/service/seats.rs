@@ -93,7 +93,7 @@ impl PeerApi {
     }
 
     pub(super) fn seat(&self, shard: u32) -> Result<Seat, Status> {
-        self.0.seats.read().get(&shard).cloned().ok_or_else(not_available)
+        self.0.seats.read().get(&shard).cloned().ok_or_else(no_replica)
     }
 
     /// Checks a request that concerns the whole node.
@@ -109,7 +109,7 @@ impl PeerApi {
         let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
         let replica = {
             let seats = self.0.seats.read();
-            let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(not_available)?;
+            let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(no_replica)?;
             let me =
                 me.as_ref().ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
             check_recipient(me, &route)?;
@@ -134,6 +134,10 @@ fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {
         "the request for node {} reached the wrong node or cluster; this is {} (id {})",
         route.to, me.name, me.node_id
     )))
+}
+
+fn no_replica() -> Status {
+    Status::not_found("this node has no replica of the shard")
 }
 
 fn not_available() -> Status {

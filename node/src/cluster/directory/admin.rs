@@ -48,7 +48,7 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Starts or stops moving all replicas off a node. Returns how many it still has.
+    /// Starts or stops moving all replicas off a node. Returns how many shards may still need it.
     pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
         let change = |layout: &mut Layout| {
             let entry = NodeEntry { is_leaving, ..node(layout, name)?.clone() };
@@ -56,7 +56,14 @@ impl Directory {
             if layout.nodes.iter().all(|node| node.is_leaving || node.is_data_node) {
                 return Err(CatalogueError::unfit(name, "cannot leave: it is the last voting member"));
             }
-            Ok(layout.shards.iter().filter(|entry| entry.uses(name)).count())
+            // The layout names one source of a move, but a repair during it can replace more voters.
+            let view = View::reported(self, layout, None);
+            let may_need = |entry: &&ShardEntry| {
+                entry.uses(name)
+                    || entry.is_moving() && view.leader(entry.id).is_none()
+                    || self.groups_of(name, entry.id).contains(&entry.cluster_id)
+            };
+            Ok(layout.shards.iter().filter(may_need).count())
         };
         self.edit(change).await
     }
@@ -83,6 +90,7 @@ impl Directory {
         };
         let change = |layout: &mut Layout| {
             check_target(layout, &View::reported(self, layout, None), name)?;
+            let names: Vec<String> = layout.nodes.iter().map(|node| node.name.clone()).collect();
             let entry =
                 layout.shard_mut(id).filter(|it| it.has_served()).ok_or(CatalogueError::UnknownShard(id))?;
             if let Some(alive) = alive {
@@ -90,10 +98,24 @@ impl Directory {
                     format!("still has a replica of shard {id}; use `quorate cluster recover --shard {id}`");
                 return Err(CatalogueError::unfit(&alive, problem));
             }
+            let is_restored =
+                |node: &&String| self.groups_of(node, id).iter().any(|group| *group != entry.cluster_id);
+            if let Some(other) = names.iter().find(is_restored).filter(|_| !is_restored(&&name.to_owned())) {
+                let problem =
+                    format!("has a restored copy of shard {id}, and on {name} the shard would be empty");
+                return Err(CatalogueError::unfit(other, problem));
+            }
             *entry = ShardEntry { id, nodes: vec![name.into()], was_lost: true, ..ShardEntry::default() };
             Ok(())
         };
         self.edit(change).await
+    }
+
+    /// The Raft group of the replica that a node, which is up, reports for a shard.
+    fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
+        let heard = self.heard().borrow().get(name).filter(|one| one.is_up()).cloned();
+        let replicas = heard.into_iter().flat_map(|one| one.report.replicas);
+        replicas.filter(|replica| replica.shard == id).map(|replica| replica.cluster_id).collect()
     }
 }
 

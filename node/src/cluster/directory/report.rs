@@ -196,7 +196,9 @@ impl Directory {
 }
 
 pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
-    let leadership = shard.leadership.borrow().clone();
+    let mut leadership = shard.leadership.borrow().clone();
+    // A leader without a majority can commit no move, so none must be planned.
+    leadership.mine &= shard.replica.is_in_touch();
     let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
     let settled_at = || {
         let membership = shard.replica.membership();

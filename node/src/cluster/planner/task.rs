@@ -104,7 +104,8 @@ impl Planner {
 
     /// Records progress, and returns the moves that it starts.
     fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
-        let (heard, revision) = (self.directory.heard().borrow().clone(), layout.revision);
+        let heard = self.directory.heard().borrow().clone();
+        let revision = layout.revision;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
                 let founder = entry.nodes.first().and_then(|name| heard.get(name)).filter(|one| one.is_up());
@@ -143,7 +144,8 @@ impl View {
         layout: &Layout,
         since: Option<Instant>,
     ) -> Self {
-        let (heard, settings) = (directory.heard().borrow().clone(), directory.settings());
+        let heard = directory.heard().borrow().clone();
+        let settings = directory.settings();
         let node = |name: &String| {
             let last = heard.get(name);
             let up = last.filter(|one| one.is_up()).map(|one| &one.report);

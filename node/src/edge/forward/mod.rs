@@ -1,6 +1,6 @@
 //! Forwards requests to their shard's leader, so that clients can use any node.
 //!
-//! For each client connection and shard that needs it, the node opens one connection to the leader's peer port.
+//! The node opens one connection to the leader's peer port per client connection and shard, on demand.
 //! After a [`handshake`], the leader serves it like a client's own connection, so its limits and quotas apply
 //! unchanged. See `docs/adr/015-forwarding.md`.
 

@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_machine::Versions;
-use quorate_machine::command::{Actor, Layout, Recorded};
+use quorate_machine::command::{Actor, Layout, Recorded, ShardEntry};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_raft::{ReplicaStatus, Upkeep, Work};
@@ -62,7 +62,9 @@ impl Cluster for Api {
         // A client that does not know of shards would take their replicas for more members.
         replicas.retain(|replica| replica.shard == FIRST || who.shard.is_some());
         // A replica that has moved away is deleted a moment later.
-        replicas.retain(|it| layout.shard(it.shard).is_none_or(|entry| entry.uses(&it.name)));
+        replicas.retain(|it| {
+            layout.shard(it.shard).is_none_or(|entry| entry.uses(&it.name) || entry.is_moving())
+        });
         replicas.sort_by_key(|replica| replica.shard);
         self.long(&context, v1::StatusResponse { replicas })
     }
@@ -252,13 +254,24 @@ impl Cluster for Api {
     }
 }
 
-/// A member's own account of its replicas, or a line for each that it is unreachable.
+/// A node's own account of its replicas. Those that it should have and does not report are unreachable.
 fn replicas_out(mut account: NodeStatus, layout: &Layout) -> Vec<v1::ReplicaStatus> {
-    let data_shards = layout.shards.iter().filter(|entry| entry.wants(&account.name)).map(|entry| entry.id);
-    let expected = (!account.is_data_node).then_some(FIRST).into_iter().chain(data_shards);
-    let unreachable =
-        |shard| ReplicaStatus { shard, role: "unreachable".into(), voter: true, ..ReplicaStatus::default() };
-    let replicas = account.replicas.take().unwrap_or_else(|| expected.map(unreachable).collect());
+    let (name, is_down) = (&account.name, account.replicas.is_none());
+    let mut replicas = account.replicas.take().unwrap_or_default();
+    let votes = |entry: &&ShardEntry| {
+        entry.is_active && entry.to != *name && (entry.wants(name) || is_down && entry.uses(name))
+    };
+    let data_shards = layout.shards.iter().filter(votes).map(|entry| entry.id);
+    for shard in (is_down && !account.is_data_node).then_some(FIRST).into_iter().chain(data_shards) {
+        if replicas.iter().all(|replica| replica.shard != shard) {
+            replicas.push(ReplicaStatus {
+                shard,
+                role: "unreachable".into(),
+                voter: true,
+                ..Default::default()
+            });
+        }
+    }
     replicas.into_iter().map(|replica| replica_out(&account, replica)).collect()
 }
 

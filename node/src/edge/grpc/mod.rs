@@ -5,6 +5,7 @@ mod commit;
 mod consumer;
 mod convert;
 mod credentials;
+pub(crate) mod directory;
 mod forward;
 mod kv;
 mod layout;

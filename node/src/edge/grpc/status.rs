@@ -256,7 +256,7 @@ mod tests {
         let short = Shortage { nodes: vec![Short { name: name(), report: Report::default() }], voters: 3 };
         let room = FreeSpace { free_bytes: 1, reserve_bytes: 2, bound: Bound::Volume, waiting: false };
         let denied = Denied { user: name(), permission: "peek", resource: "queue", name: name() };
-        let others: [&dyn Describe; 19] = [
+        let others: [&dyn Describe; 25] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),
             &AdmitError::Unauthenticated(Unauthenticated::Wrong),
             &denied,
@@ -264,6 +264,12 @@ mod tests {
             &Unavailable::NoQuorum,
             &Unavailable::Forming,
             &Unavailable::ShuttingDown,
+            &Unavailable::WrongShard(1),
+            &Unavailable::ClientTooOld(1),
+            &Unavailable::UnknownShard(1),
+            &Unavailable::ShardDown(1),
+            &Unavailable::CatalogueOutdated,
+            &crate::service::error::CatalogueError::Lagging(vec![1, 2]),
             &Overload::Watches,
             &NoSpace::Voters(short),
             &NoSpace::Leader { node: name(), room },

@@ -80,7 +80,10 @@ fn change(stage: &mut Stage, round: u64) -> Outcome {
             stage.ask("move a replica", move |client| {
                 let (from, to) = (from.clone().unwrap_or_default(), name.clone());
                 // It may be refused for many good reasons.
-                async move { Ok(drop(client.cluster().move_shard(shard, &from, &to).await)) }
+                async move {
+                    drop(client.cluster().move_shard(shard, &from, &to).await);
+                    Ok(())
+                }
             })
         }
         2 => {
@@ -100,7 +103,8 @@ fn change(stage: &mut Stage, round: u64) -> Outcome {
             stage.ask("create and delete a user", move |client| async move {
                 let (users, name) = (client.users(), format!("user{round}"));
                 drop(users.create(&name, NewUser::default()).await);
-                Ok(drop(users.delete(&name).await))
+                drop(users.delete(&name).await);
+                Ok(())
             })
         }
         _ => Ok(()),

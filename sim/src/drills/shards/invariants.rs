@@ -40,7 +40,7 @@ struct Seen {
     /// The index and the voter count of the newest committed membership.
     voters: (u64, usize),
     applied: u64,
-    /// The revision that the copy had begun, and its number of steps, by the log index at which that was seen.
+    /// The copy's revision and number of steps, by the log index at which they were seen.
     copies: BTreeMap<u64, (u64, u64)>,
 }
 

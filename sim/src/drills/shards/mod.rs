@@ -138,7 +138,7 @@ fn settle(stage: &mut Stage) -> Outcome {
         let is_calm = layout.shards.iter().all(|it| it.leader.is_some() && !it.is_moving());
         (is_calm && (layout.paused || layout.planned.is_empty()))
             .then_some(())
-            .ok_or(Error::Protocol(format!("{layout:?}")))
+            .ok_or_else(|| Error::Protocol(format!("{layout:?}")))
     })?;
     stage
         .until("the memberships match the catalogue", has_converged)

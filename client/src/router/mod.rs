@@ -1,5 +1,7 @@
 //! Leader discovery: routes calls to the leader, with redirects, retries and failover.
 
+mod liveness;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
@@ -21,7 +23,6 @@ use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
-use crate::silence::ASK_DURING_ELECTION;
 use crate::status::{Verdict, judge};
 
 /// An attempt that takes longer is given up and made elsewhere: a node that hangs must not use up a whole
@@ -33,10 +34,6 @@ pub(crate) const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 const HEDGE: Duration = Duration::from_millis(250);
 /// How long a node may take to say who the members are.
 const ASK: Duration = Duration::from_millis(500);
-/// How long a leader may take to answer on a connection that may just be congested.
-const ASK_CONGESTED: Duration = Duration::from_secs(2);
-/// For so long, one idle stream's check of the leader stands for all streams on its connection.
-const CHECKED_FOR: Duration = Duration::from_millis(1500);
 /// Redirects that are followed without a pause before the client assumes an election.
 const HOPS_MAX: u32 = 2;
 
@@ -99,13 +96,6 @@ impl Failed {
         let is_known = self.error.reason() == Some(&Reason::ShardsLagging);
         if self.maybe_applied && !is_known { self.error.unknown() } else { self.error }
     }
-}
-
-/// What the other nodes say of a leader that has gone silent.
-enum Heard {
-    Moved,
-    LeadsOn,
-    NoLeader,
 }
 
 impl ShardRouter {
@@ -268,72 +258,6 @@ impl ShardRouter {
         self.left(&leader.address, now_at, answer);
     }
 
-    /// Asks the other nodes whether one of them leads in place of `current`, which has gone silent.
-    pub(crate) async fn moved_from(&self, current: &Leader) -> bool {
-        // The other nodes may be unreachable too, so a forwarding node is asked first.
-        if let Some(behind) = &current.behind
-            && let Ok((channel, made)) = self.channel(&current.address)
-            && let Some(answer) = members(channel).await
-        {
-            return made != current.channel_made
-                || leader_of(&answer).is_some_and(|leader| leader != *behind);
-        }
-        match self.ask_others(&current.address).await {
-            Heard::Moved => return true,
-            Heard::NoLeader => return false,
-            Heard::LeadsOn => {}
-        }
-        // Trying a silent node takes a second, and that is when the others elect the next one.
-        let elected = async {
-            loop {
-                tokio::time::sleep(ASK_DURING_ELECTION).await;
-                if matches!(self.ask_others(&current.address).await, Heard::Moved) {
-                    return true;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            is_behind = self.is_behind_another_connection(current) => is_behind,
-            moved = Box::pin(elected) => moved,
-        }
-    }
-
-    async fn ask_others(&self, address: &Address) -> Heard {
-        let others: Vec<Address> =
-            self.known.lock().addresses.iter().filter(|other| *other != address).cloned().collect();
-        let mut asking: FuturesUnordered<_> =
-            others.iter().filter_map(|other| Some(members(self.channel(other).ok()?.0))).collect();
-        // Who has no others has to find out itself.
-        let mut leads_on = others.is_empty();
-        while let Some(answer) = asking.next().await {
-            let leader = answer.as_ref().and_then(leader_of);
-            leads_on |= leader.as_ref() == Some(address);
-            if let Some(leader) = leader.filter(|leader| leader != address) {
-                self.left(address, Some(leader), "stopped responding".into());
-                return Heard::Moved;
-            }
-        }
-        if leads_on { Heard::LeadsOn } else { Heard::NoLeader }
-    }
-
-    /// Whether a leader answers on a new channel only.
-    async fn is_behind_another_connection(&self, current: &Leader) -> bool {
-        if let Ok((channel, made)) = self.channel(&current.address)
-            && members_within(ASK_CONGESTED, channel).await.is_some()
-        {
-            return made != current.channel_made;
-        }
-        self.connect_anew(&current.address) && self.answers(current).await.is_some()
-    }
-
-    /// Whether a leader answers on the channel where it did before: somebody else may have made a new one
-    /// since. `None` if it does not answer.
-    async fn answers(&self, current: &Leader) -> Option<bool> {
-        let (channel, made) = self.channel(&current.address).ok()?;
-        members(channel).await.map(|_| made == current.channel_made)
-    }
-
     /// The next call to a node makes a new connection, unless the one that is there is new. Returns whether
     /// it does.
     fn connect_anew(&self, address: &Address) -> bool {
@@ -342,31 +266,14 @@ impl ShardRouter {
         is_old && known.channels.remove(address).is_some()
     }
 
-    /// As [`Self::moved_from`], for a stream on which nothing is due: a `current` that still answers is
-    /// kept, whatever others may believe.
-    pub(crate) async fn gone_from(&self, current: &Leader) -> bool {
-        let link = (current.shard, current.address.clone(), current.channel_made);
-        if self
-            .known
-            .lock()
-            .checked
-            .as_ref()
-            .is_some_and(|(on, at)| *on == link && at.elapsed() < CHECKED_FOR)
-        {
-            return false;
-        }
-        if self.answers(current).await != Some(true) {
-            return self.moved_from(current).await;
-        }
-        self.known.lock().checked = Some((link, Instant::now()));
-        false
-    }
-
     /// The error for a search that came to nothing since `started`.
     pub(crate) fn no_leader(&self, started: Instant) -> Error {
         let known = self.known.lock();
         let answers = known.addresses.iter().filter_map(|address| {
-            let answer = known.answers.get(address)?.clone();
+            let answer = match (known.answers.get(address)?, self.headers.shard) {
+                (answer, 0) => answer.clone(),
+                (answer, shard) => format!("{answer} (shard {shard})"),
+            };
             Some(EndpointAnswer { endpoint: address.to_string(), answer })
         });
         Error::NoLeader { waited: started.elapsed(), answers: answers.collect() }
