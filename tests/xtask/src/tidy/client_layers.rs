@@ -3,8 +3,9 @@
 use super::sources::{Source, assert_none, sources};
 
 /// Its modules from the bottom up: each knows those before it.
-const LAYERS: [&str; 46] = [
+const LAYERS: [&str; 47] = [
     "random",
+    "reason",
     "error",
     "json",
     "codec",
