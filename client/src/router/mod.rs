@@ -162,6 +162,10 @@ impl ShardRouter {
             if result.is_err() {
                 patience = (patience * 2).min(ATTEMPT_MAX);
                 self.connect_anew(&address);
+                // An attempt that the deadline cut short must not hide why the earlier ones failed.
+                if busy.is_some() && Instant::now() >= deadline {
+                    return Err(Failed { error: self.out_of_time(started, busy), maybe_applied: true });
+                }
             }
             // A node's own errors have details.
             let is_silent = !matches!(&result, Ok(Err(status)) if !status.details().is_empty());

@@ -189,8 +189,10 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::JoinResponse>, Status> {
         let request = request.into_inner();
         let Seat { me, joins, .. } = self.seat(request.shard)?;
-        let me = me.filter(|me| me.shard == 0 || me.cluster_id == request.cluster_id[..]);
-        let me = me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?;
+        let me = match request.shard {
+            0 => me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?,
+            _ => me.filter(|me| me.cluster_id == request.cluster_id[..]).ok_or_else(seats::no_replica)?,
+        };
         let new = new_node(request)?;
         let (answer, answered) = oneshot::channel();
         let join = Join { new, answer };

@@ -136,7 +136,7 @@ fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {
     )))
 }
 
-fn no_replica() -> Status {
+pub(super) fn no_replica() -> Status {
     Status::not_found("this node has no replica of the shard")
 }
 
